@@ -172,7 +172,7 @@ func (c *connection) find(mine *pki.Credentials, state *tls.ConnectionState, now
 		return anonymous(pki.ErrNone)
 	}
 	leaf := state.PeerCertificates[0]
-	who, err := mine.Verify(state.PeerCertificates, now)
+	who, issuer, err := mine.VerifyIssuer(state.PeerCertificates, now)
 	switch {
 	case errors.Is(err, pki.ErrExpired):
 		return expired(who.Role, who.Name, pki.KeyDigest(leaf), err)
@@ -181,7 +181,7 @@ func (c *connection) find(mine *pki.Credentials, state *tls.ConnectionState, now
 	}
 	return Caller{
 		Role: who.Role, Name: who.Name,
-		Key: pki.KeyDigest(leaf), Issuer: mine.Issuer(leaf, state.PeerCertificates[1:]...), Expires: leaf.NotAfter,
+		Key: pki.KeyDigest(leaf), Issuer: issuer, Expires: leaf.NotAfter,
 	}
 }
 

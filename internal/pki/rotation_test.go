@@ -90,7 +90,7 @@ func (r *rotating) check() {
 			if err := client.verifyManager(shown(r.t, server), r.now); err != nil {
 				r.t.Fatalf("member %d does not believe manager %d: %v", i, j, err)
 			}
-			if got := server.Issuer(chain[0], chain[1:]...); got == "" {
+			if _, got, _ := server.VerifyIssuer(chain, r.now); got == "" || got != server.Issuer(chain[0], chain[1:]...) {
 				r.t.Fatalf("manager %d does not know who issued member %d's certificate", j, i)
 			}
 			if i == j {

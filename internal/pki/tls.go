@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -165,20 +166,38 @@ func answered(why error) string {
 // Verify fails with ErrForeign, ErrExpired or ErrNotYetValid. With ErrExpired, it also returns the
 // identity.
 func (c *Credentials) Verify(chain []*x509.Certificate, now time.Time) (Identity, error) {
+	who, _, err := c.VerifyIssuer(chain, now)
+	return who, err
+}
+
+// VerifyIssuer is like Verify. Without an error, it also returns the result of Issuer, usually without
+// verifying another signature.
+func (c *Credentials) VerifyIssuer(chain []*x509.Certificate, now time.Time) (who Identity, issuer string, err error) {
 	if len(chain) == 0 {
-		return Identity{}, fmt.Errorf("%w: the other side sent no certificate", ErrForeign)
+		return Identity{}, "", fmt.Errorf("%w: the other side sent no certificate", ErrForeign)
 	}
 	leaf := chain[0]
 	// First check only who issued the certificate, at a time when the certificate was valid.
 	// Otherwise an expired certificate of another cluster would be reported as expired, and not as
 	// foreign.
-	_, err := leaf.Verify(x509.VerifyOptions{
-		Roots: c.pool, Intermediates: between(chain), CurrentTime: times.Later(leaf.NotBefore, times.Earlier(now, leaf.NotAfter)),
+	paths, err := leaf.Verify(x509.VerifyOptions{
+		Roots: c.pool, Intermediates: c.between(chain), CurrentTime: times.Later(leaf.NotBefore, times.Earlier(now, leaf.NotAfter)),
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	})
 	if err != nil {
-		return Identity{}, fmt.Errorf("%w: %w", ErrForeign, err)
+		return Identity{}, "", fmt.Errorf("%w: %w", ErrForeign, err)
 	}
+	if who, err = c.member(leaf, now); err != nil {
+		return who, "", err
+	}
+	if path := paths[0]; len(path) == 2 { // a trusted CA has signed the certificate itself
+		return who, Digest(path[1]), nil
+	}
+	return who, c.Issuer(leaf, chain[1:]...), nil
+}
+
+// member returns the identity in a certificate whose signature is valid. Its errors are those of Verify.
+func (c *Credentials) member(leaf *x509.Certificate, now time.Time) (Identity, error) {
 	who, err := IdentityOf(leaf)
 	if err != nil {
 		return Identity{}, fmt.Errorf("%w: %w", ErrForeign, err)
@@ -202,10 +221,13 @@ const maxBetween = 3
 
 // This function returns the certificates of a chain that can link the peer's own certificate to a
 // trusted CA, such as the bridge certificate.
-func between(chain []*x509.Certificate) *x509.CertPool {
+func (c *Credentials) between(chain []*x509.Certificate) *x509.CertPool {
 	pool := x509.NewCertPool()
-	for _, c := range along(chain) {
-		pool.AddCert(c)
+	for _, other := range along(chain) {
+		// A trusted CA adds no path, and Go would verify the signature once more for it.
+		if !slices.ContainsFunc(c.roots, other.Equal) {
+			pool.AddCert(other)
+		}
 	}
 	return pool
 }
@@ -268,7 +290,7 @@ func verifyPinned(chain []*x509.Certificate, digest string, now time.Time) error
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrForeign, err)
 		}
-		c := &Credentials{identity: Identity{Cluster: who.Cluster}, pool: x509.NewCertPool()}
+		c := &Credentials{identity: Identity{Cluster: who.Cluster}, roots: []*x509.Certificate{ca}, pool: x509.NewCertPool()}
 		c.pool.AddCert(ca)
 		return c.verifyManager(chain, now)
 	}
