@@ -41,6 +41,11 @@ const (
 	DefaultRestartGrace = time.Minute
 )
 
+// gracePerNode extends the default grace period of large clusters. If a manager fails that is not the
+// leader, the sessions of all its agents break, and they need seconds to connect again. The value gives
+// them as much time as a silent node has: 2.5 heartbeats, of which the leader receives 200 in a second.
+const gracePerNode = 12500 * time.Microsecond
+
 // Limits for nodes that other nodes watch. They apply only if users have not chosen a grace period.
 const (
 	// unreachableGrace is the limit for a node that does not answer the other nodes either.
@@ -132,7 +137,7 @@ func decide(s state.Snapshot, nodeID string, now, leading time.Time) (*state.Tra
 	}
 	since := n.GetStatus().GetSince().AsTime()
 	if n.GetStatus().GetState() != warrenv1.NodeState_NODE_STATE_DOWN {
-		grace, waiting := graceOf(n, s.Cluster().GetSpec())
+		grace, waiting := graceOf(n, s.Cluster().GetSpec(), s.NodeCount())
 		if !waiting {
 			return transaction, forgetCopy(transaction, n, now)
 		}
@@ -242,18 +247,20 @@ func markWaiting(transaction *state.Transaction, t *warrenv1.Task, why *warrenv1
 }
 
 // graceOf returns how long a node may stay in its current state before it is down. `bounded` is
-// false if there is no limit.
-func graceOf(n *warrenv1.Node, spec *warrenv1.ClusterSpec) (grace time.Duration, bounded bool) {
+// false if there is no limit. `nodes` is the size of the cluster.
+func graceOf(n *warrenv1.Node, spec *warrenv1.ClusterSpec, nodes int) (grace time.Duration, bounded bool) {
 	switch n.GetStatus().GetState() {
 	case warrenv1.NodeState_NODE_STATE_UNKNOWN:
+		reconnecting := time.Duration(nodes) * gracePerNode
 		switch {
 		case spec.GetNodeGrace() != nil:
+			return NodeGrace(spec), true
 		case n.GetStatus().GetUnreachable():
 			return unreachableGrace, true
 		case n.GetStatus().GetAnswering():
-			return answeringGrace, true
+			return max(answeringGrace, reconnecting), true
 		}
-		return NodeGrace(spec), true
+		return max(DefaultNodeGrace, reconnecting), true
 	case warrenv1.NodeState_NODE_STATE_DISCONNECTED:
 		return specs.Duration(spec.GetRestartGrace(), DefaultRestartGrace), true
 	}

@@ -96,6 +96,28 @@ func TestSilentNodeIsDownAfterGracePeriod(t *testing.T) {
 
 // A new leader waits for a whole grace period, even if the node has been silent for longer. If the
 // node becomes silent while this manager is the leader, the grace period starts at that time.
+func TestDefaultGraceGrowsWithLargeCluster(t *testing.T) {
+	chosen := &warrenv1.ClusterSpec{NodeGrace: durationpb.New(5 * time.Second)}
+	silent := in(unknown, statetest.Epoch)
+	for _, c := range []struct {
+		name  string
+		node  *warrenv1.Node
+		spec  *warrenv1.ClusterSpec
+		nodes int
+		want  time.Duration
+	}{
+		{"small cluster", statetest.Node("n1", silent), nil, 280, DefaultNodeGrace},
+		{"large cluster", statetest.Node("n1", silent), nil, 4000, 50 * time.Second},
+		{"answering node", statetest.Node("n1", silent, answering), nil, 4000, 50 * time.Second},
+		{"unreachable node", statetest.Node("n1", silent, unreachable), nil, 4000, unreachableGrace},
+		{"chosen grace", statetest.Node("n1", silent), chosen, 4000, 5 * time.Second},
+	} {
+		if got, _ := graceOf(c.node, c.spec, c.nodes); got != c.want {
+			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
 func TestNewLeaderWaitsWholeGracePeriod(t *testing.T) {
 	for _, c := range []struct {
 		state warrenv1.NodeState
@@ -125,7 +147,7 @@ func TestNewLeaderWaitsWholeGracePeriod(t *testing.T) {
 func TestFutureTimeInNodeStatusIsCorrected(t *testing.T) {
 	for _, is := range []warrenv1.NodeState{unknown, disconnected} {
 		s := begin(t, statetest.Node("n1", in(is, statetest.Epoch.Add(time.Hour))), statetest.Task("a", "web", 1, "n1"))
-		grace, _ := graceOf(s.store.Snapshot().Node("n1"), nil)
+		grace, _ := graceOf(s.store.Snapshot().Node("n1"), nil, 1)
 		if wake := s.after(0); !wake.Equal(statetest.Epoch.Add(grace)) {
 			t.Errorf("%v: wakes at %v, want %v", is, wake, statetest.Epoch.Add(grace))
 		}

@@ -30,6 +30,9 @@ func (s Snapshot) Node(id string) *warrenv1.Node { return nodeKind.in(s).get(id)
 // Nodes iterates over all nodes by id.
 func (s Snapshot) Nodes() iter.Seq[*warrenv1.Node] { return nodeKind.in(s).all() }
 
+// NodeCount returns the number of nodes.
+func (s Snapshot) NodeCount() int { return nodeKind.in(s).size() }
+
 // NodesByIDPrefix iterates over the nodes whose id begins with prefix.
 func (s Snapshot) NodesByIDPrefix(prefix string) iter.Seq[*warrenv1.Node] {
 	return nodeKind.in(s).byIDPrefix(prefix)
