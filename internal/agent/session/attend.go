@@ -38,6 +38,7 @@ type session struct {
 	stream   warrenv1connect.SessionServiceAttendClientStream
 	ctx      context.Context // the context of the stream
 	cancel   context.CancelCauseFunc
+	keepConn func() bool // keeps the end of ctx from closing conn; false if it is too late
 	began    time.Time
 	interval atomic.Int64        // between heartbeats, in nanoseconds
 	timeout  *time.Timer         // ends the session when the manager is silent for too long
@@ -57,11 +58,11 @@ type session struct {
 // must call run or close on the session. The digest of the known peers must be nil while another
 // session is open, because that session can still change them.
 func (c *client) connect(ctx context.Context, manager string, peersDigest []byte) (*session, error) {
-	s := &session{client: c, manager: manager, facts: c.Facts.Collect(ctx), conn: newConnection(manager, c.TLS()), began: time.Now(), asked: make(chan struct{}, 1)}
+	s := &session{client: c, manager: manager, facts: c.Facts.Collect(ctx), conn: c.connectionTo(manager), began: time.Now(), asked: make(chan struct{}, 1)}
 	// The stream continues after ctx has ended, so that the agent can still send a goodbye.
 	s.ctx, s.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	context.AfterFunc(s.ctx, s.conn.close)
-	s.timeout = time.AfterFunc(welcomeTimeout, func() {
+	s.keepConn = context.AfterFunc(s.ctx, s.conn.close)
+	s.timeout = time.AfterFunc(c.patience(), func() {
 		s.cancel(errors.New("the manager does not respond"))
 	})
 	defer context.AfterFunc(ctx, func() { s.timeout.Reset(goodbyeTimeout) })()
@@ -77,11 +78,16 @@ func (c *client) connect(ctx context.Context, manager string, peersDigest []byte
 	return s, nil
 }
 
-// close ends the stream and its connection at once.
+// close ends the stream at once. It also closes the connection, unless the next session can use it.
 func (s *session) close(why error) {
 	s.timeout.Stop()
+	kept := s.worthKeeping(why) && s.keepConn()
 	s.cancel(why)
-	s.conn.close()
+	if kept {
+		s.setSpare(&spare{s.manager, s.conn})
+	} else {
+		s.conn.close()
+	}
 }
 
 // run runs the session until it breaks, ctx ends, or a new session replaces it. It returns the new
@@ -150,6 +156,7 @@ func (s *session) setInterval(interval time.Duration) {
 		interval = defaultInterval
 	}
 	s.interval.Store(int64(interval))
+	s.lastInterval.Store(int64(interval))
 	s.resetTimeout()
 }
 

@@ -32,19 +32,23 @@ const pingAfter = 15 * time.Second
 type connection struct {
 	client    warrenv1connect.SessionServiceClient
 	transport *http.Transport
+	// certificate is the node's certificate at the time when the connection was created.
+	certificate *tls.Certificate
 
 	mu     sync.Mutex
 	conns  []net.Conn
 	closed bool
 }
 
-func newConnection(manager string, config *tls.Config) *connection {
+// newConnection returns a connection that is opened with its first call. The manager may take the time
+// `patience` for the TLS handshake.
+func newConnection(manager string, config *tls.Config, patience time.Duration) *connection {
 	var protocols http.Protocols
 	protocols.SetHTTP2(true)
-	c := &connection{}
+	c := &connection{certificate: certificateOf(config)}
 	c.transport = &http.Transport{
 		Protocols: &protocols, DialContext: c.dial,
-		TLSClientConfig: config, TLSHandshakeTimeout: dialTimeout,
+		TLSClientConfig: config, TLSHandshakeTimeout: patience,
 		HTTP2: &http.HTTP2Config{
 			SendPingTimeout: pingAfter, PingTimeout: pingAfter,
 			// Larger than receiveWindow and one message, so that the manager's messages never wait
@@ -56,6 +60,15 @@ func newConnection(manager string, config *tls.Config) *connection {
 	c.client = warrenv1connect.NewSessionServiceClient(rpc.NewClient(&http.Client{Transport: wholeMessages{c.transport}}, "https://"+manager,
 		connecthttp.WithCompressors()))
 	return c
+}
+
+// certificateOf returns the certificate that a new connection would use, or nil if it is unknown.
+func certificateOf(config *tls.Config) *tls.Certificate {
+	if config == nil || config.GetClientCertificate == nil {
+		return nil
+	}
+	certificate, _ := config.GetClientCertificate(nil)
+	return certificate
 }
 
 func (c *connection) dial(ctx context.Context, network, address string) (net.Conn, error) {

@@ -83,6 +83,7 @@ func (ca *testCA) member(t *testing.T, role warrenv1.Role) *pki.Credentials {
 // managerSession is the manager's side of a session.
 type managerSession struct {
 	serial *big.Int // serial number of the agent's certificate
+	from   string   // the address of the agent's connection
 	hello  *warrenv1.Hello
 	heard  chan *warrenv1.AttendRequest // all messages except heartbeats; closed at the end
 	beats  chan struct{}
@@ -119,7 +120,7 @@ func (a *fakeAgent) manager(t *testing.T, m *fakeManager) *fakeManager {
 	server := &http.Server{
 		Protocols: protocols, TLSConfig: credentials.ServerConfig(), ErrorLog: log.New(io.Discard, "", 0),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			mux.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), shownKey{}, r.TLS.PeerCertificates[0])))
+			mux.ServeHTTP(w, r.WithContext(context.WithValue(context.WithValue(r.Context(), fromKey{}, r.RemoteAddr), shownKey{}, r.TLS.PeerCertificates[0])))
 		}),
 	}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -142,6 +143,9 @@ func (a *fakeAgent) manager(t *testing.T, m *fakeManager) *fakeManager {
 // shownKey is the context key of the caller's certificate.
 type shownKey struct{}
 
+// fromKey is the context key of the caller's address.
+type fromKey struct{}
+
 func (m *fakeManager) Attend(ctx context.Context, stream warrenv1connect.SessionServiceAttendServerStream) error {
 	first, err := stream.Receive()
 	if err != nil {
@@ -161,7 +165,7 @@ func (m *fakeManager) Attend(ctx context.Context, stream warrenv1connect.Session
 	defer hangUp()
 	m.supersede(hangUp)
 	s := &managerSession{serial: ctx.Value(shownKey{}).(*x509.Certificate).SerialNumber, hello: first.GetHello(), heard: make(chan *warrenv1.AttendRequest, 256),
-		beats: make(chan struct{}, 1024), stream: stream, hangUp: hangUp}
+		beats: make(chan struct{}, 1024), stream: stream, hangUp: hangUp, from: ctx.Value(fromKey{}).(string)}
 	m.sessions <- s
 	go func() {
 		defer close(s.heard)

@@ -185,7 +185,7 @@ type server = func(context.Context, *warrenv1.OpenStream, *relayStream) error
 func (c *client) relay(ctx context.Context, manager string, open *warrenv1.OpenStream, serve server) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	conn := newConnection(manager, c.TLS())
+	conn := newConnection(manager, c.TLS(), dialTimeout)
 	defer context.AfterFunc(ctx, conn.close)()
 	defer conn.close()
 	call, err := conn.client.Relay(ctx)

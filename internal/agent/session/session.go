@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -226,6 +227,9 @@ type client struct {
 	Options
 	lastReason string // the last logged reason why there is no session
 
+	lastInterval atomic.Int64          // between heartbeats in the latest session, in nanoseconds
+	spare        atomic.Pointer[spare] // nil if there is none
+
 	streams sync.WaitGroup
 	mu      sync.Mutex
 	open    map[string]openStream // by id
@@ -238,6 +242,7 @@ func Run(ctx context.Context, o Options) error {
 		o.Ingress = noIngress{}
 	}
 	c := &client{Options: o, open: map[string]openStream{}}
+	defer c.setSpare(nil)
 	defer c.streams.Wait()
 	defer c.notify("", nil)
 
@@ -279,10 +284,15 @@ func Run(ctx context.Context, o Options) error {
 			return refused
 		}
 		c.reportFailure(manager, welcomed, err)
-		if lasted {
+		switch {
+		case welcomed && c.spare.Load() != nil:
+			// Only the leader has changed. The same manager forwards the next session to the new one.
+			wait, round = newBackoff(time.Now()), newRound(manager, "")
+			sleep(ctx, wait.next(time.Now()), c.Reopen)
+		case lasted:
 			// The manager may be down: try the other managers first, without a wait.
 			wait, round = newBackoff(time.Now()), newRound("", manager)
-		} else {
+		default:
 			wait.failed(minRetryDelay(err))
 		}
 	}

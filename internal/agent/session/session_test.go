@@ -888,7 +888,7 @@ func closeStream(s *managerSession, id string) {
 }
 
 func TestStreamConnectionPingsManager(t *testing.T) {
-	c := newConnection("192.0.2.1:7443", nil)
+	c := newConnection("192.0.2.1:7443", nil, dialTimeout)
 	defer c.close()
 	if pings := c.transport.HTTP2; pings == nil || pings.SendPingTimeout <= 0 || pings.PingTimeout <= 0 {
 		t.Errorf("the agent does not ping the manager of a stream: %+v", pings)

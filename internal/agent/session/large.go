@@ -1,0 +1,52 @@
+package session
+
+import (
+	"time"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/cuemby/warren/internal/rpc"
+)
+
+// When the leader changes, all agents need a new session at the same time. With thousands of agents,
+// the managers need seconds for this, and each repeated attempt adds to their work. An agent recognizes
+// such a cluster by the long time between its heartbeats. A new leader waits two and a half times as
+// long for each node. So the agent can wait longer for a manager, and stays with a manager that works.
+
+// patience returns how long a manager may take from the start of the connection to its welcome.
+func (c *client) patience() time.Duration {
+	return max(welcomeTimeout, time.Duration(c.lastInterval.Load()))
+}
+
+// spare is the open connection of a session that the manager has ended.
+type spare struct {
+	manager string
+	conn    *connection
+}
+
+// worthKeeping reports whether the connection of a session that has ended with this error should be
+// used again, which saves a TLS handshake. In a small cluster, it is better to try another manager at
+// once: this manager may be cut off from the others, and the new leader waits only for a few seconds.
+func (c *client) worthKeeping(err error) bool {
+	return c.patience() > welcomeTimeout && rpc.IsRemote(err) && connect.CodeOf(err) == connect.CodeUnavailable
+}
+
+// setSpare replaces the spare connection, and closes the old one.
+func (c *client) setSpare(s *spare) {
+	if old := c.spare.Swap(s); old != nil {
+		old.conn.close()
+	}
+}
+
+// connectionTo returns the spare connection if it leads to this manager and has the node's current
+// certificate, and otherwise a new one.
+func (c *client) connectionTo(manager string) *connection {
+	config := c.TLS()
+	if s := c.spare.Swap(nil); s != nil {
+		if s.manager == manager && s.conn.certificate == certificateOf(config) {
+			return s.conn
+		}
+		s.conn.close()
+	}
+	return newConnection(manager, config, c.patience())
+}
