@@ -45,7 +45,7 @@ type leadership struct {
 	alive         func(ctx context.Context, node string) bool
 	logger        *slog.Logger
 	peers         encodedPeers
-	senders       turns.Queue
+	senders       *turns.Queue
 	reportWriters sync.WaitGroup // the goroutines that write reports
 
 	mu       sync.Mutex

@@ -178,7 +178,7 @@ func (s *session) send(w messageStream) error {
 	assignments := newSentAssignments(s.node, s.leadership.withdrawals.mayStop, s.leadership.openSecret, s.leadership.logger)
 	shared := &sentShared{node: s.node, openSecret: s.leadership.openSecret, logger: s.leadership.logger}
 	for {
-		s.leadership.senders.Wait()
+		s.leadership.senders.Wait(nil)
 		if err := s.sendOutgoing(w, s.takeOutgoing(), assignments, shared); err != nil {
 			return fmt.Errorf("send a message to node %s: %w", s.node, err)
 		}

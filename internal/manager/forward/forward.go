@@ -15,6 +15,7 @@ import (
 
 	"github.com/cuemby/warren/internal/access"
 	"github.com/cuemby/warren/internal/caller"
+	"github.com/cuemby/warren/internal/manager/turns"
 	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/rpc"
 )
@@ -27,6 +28,8 @@ const (
 	// firstPause to lastPause, and ends earlier if the leader changes.
 	firstPause = 10 * time.Millisecond
 	lastPause  = 250 * time.Millisecond
+	// streamsAtOnce is how many streams begin at a time: see package turns.
+	streamsAtOnce = 4
 )
 
 // Options configures a Forwarder. All fields except ElectionWait and Observer are required.
@@ -64,6 +67,7 @@ type Forwarder struct {
 	electionWait time.Duration
 	pingTimeout  time.Duration
 	probes       probes
+	streams      *turns.Queue
 	closed       context.Context // ends when the manager stops
 	close        context.CancelCauseFunc
 
@@ -80,6 +84,7 @@ func New(o Options) *Forwarder {
 		cluster: o.Cluster, credentials: o.Credentials, observer: o.Observer, logger: o.Logger,
 		procedures: procedures(), rules: access.NewRules(), errors: connecthttp.NewErrorWriter(),
 		electionWait: cmp.Or(o.ElectionWait, defaultElectionWait), pingTimeout: pingTimeout, probes: probes{timeout: probeTimeout},
+		streams: turns.New(streamsAtOnce),
 	}
 	f.closed, f.close = context.WithCancelCause(context.Background())
 	f.proxy = &httputil.ReverseProxy{
@@ -150,6 +155,7 @@ func (f *Forwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // serveForwarded answers a call from another manager that regards this manager as the leader. Such
 // a call is never forwarded to a third manager.
 func (f *Forwarder) serveForwarded(w http.ResponseWriter, r *http.Request, p procedure) {
+	f.awaitTurn(r.Context(), p)
 	if _, now, _ := f.leadership(); now != nil && now.leader.Here {
 		f.serveHere(w, r, p, now)
 		return
@@ -164,6 +170,12 @@ func (f *Forwarder) serve(w http.ResponseWriter, r *http.Request, p procedure) {
 	var body body
 	for pause := firstPause; ; pause = min(2*pause, lastPause) {
 		now, err := f.awaitLeader(ctx, deadline)
+		if err == nil && p.stream {
+			arrived := time.Now()
+			f.awaitTurn(ctx, p)
+			deadline = deadline.Add(time.Since(arrived))
+			now, err = f.awaitLeader(ctx, deadline)
+		}
 		switch {
 		case errors.Is(err, errNoLeader) && p.stale:
 			f.serveStale(w, r, body)
@@ -199,6 +211,14 @@ func (f *Forwarder) serve(w http.ResponseWriter, r *http.Request, p procedure) {
 			f.refuse(w, r, rpc.NewError(connect.CodeCanceled, err))
 			return
 		}
+	}
+}
+
+// awaitTurn delays a stream while many others begin. After an election, the sessions of all agents begin at
+// the same time.
+func (f *Forwarder) awaitTurn(ctx context.Context, p procedure) {
+	if p.stream {
+		f.streams.Wait(ctx.Done())
 	}
 }
 

@@ -76,8 +76,7 @@ type Socket struct {
 type Server struct {
 	options    Options
 	handler    http.Handler
-	handshakes turns.Queue
-	waiting    atomic.Int64 // handshakes in this queue
+	handshakes *turns.Queue
 
 	mu        sync.Mutex
 	closed    bool
@@ -96,7 +95,9 @@ type listener struct {
 }
 
 // New returns a Server that does not listen yet.
-func New(o Options) *Server { return &Server{options: o, handshakes: turns.New(handshakesAtOnce)} }
+func New(o Options) *Server {
+	return &Server{options: o, handshakes: turns.NewestFirst(handshakesAtOnce)}
+}
 
 // Open listens on the unix socket and on the TCP address, if there is one. Requests wait until
 // Start is called. The handler then answers them.

@@ -1,35 +1,49 @@
 package listener
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
+	"net"
 	"slices"
-	"time"
+	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
-const (
-	// handshakesAtOnce is how many TLS handshakes begin at a time: see package turns.
-	handshakesAtOnce = 4
-	// A handshake is refused if it has waited for more than maxHandshakeWait, and more than manyHandshakes
-	// others are still waiting. An agent waits 3 s for its session, and then connects again. A manager
-	// that refused no handshake could therefore work only for agents that no longer wait.
-	maxHandshakeWait = time.Second
-	manyHandshakes   = 200
-)
+// handshakesAtOnce is how many TLS handshakes begin at a time: see package turns.
+const handshakesAtOnce = 4
 
-var errBusy = errors.New("too many clients connect at the same time")
+var errBusy = errors.New("the handshake has waited too long, because many clients connect at the same time")
 
-// awaitTurn delays a TLS handshake while many others are waiting. Connections of other managers, which
-// use one of the other protocols, do not wait. The configuration stays the same.
+// awaitTurn delays a TLS handshake while many others are waiting. The newest one begins first, so a
+// user's command does not wait for thousands of agents. Connections of other managers, which use one
+// of the other protocols, do not wait at all. The configuration stays the same.
 func (s *Server) awaitTurn(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if slices.ContainsFunc(hello.SupportedProtos, func(name string) bool { return s.options.Protocols[name] != nil }) {
 		return nil, nil
 	}
-	arrived := time.Now()
-	s.waiting.Add(1)
-	s.handshakes.Wait()
-	if s.waiting.Add(-1) > manyHandshakes && time.Since(arrived) > maxHandshakeWait {
+	ctx, cancel := context.WithTimeout(context.Background(), headerTimeout) // the server's limit for a handshake
+	defer cancel()
+	if !s.handshakes.Wait(ctx.Done()) || hasLeft(hello.Conn) {
 		return nil, errBusy
 	}
 	return nil, nil
+}
+
+// hasLeft reports whether the client has closed the connection.
+func hasLeft(c net.Conn) (left bool) {
+	socket, ok := c.(syscall.Conn)
+	if !ok {
+		return false
+	}
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return true
+	}
+	err = raw.Control(func(fd uintptr) {
+		ready, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
+		left = ready > 0
+	})
+	return left || err != nil
 }

@@ -3,33 +3,53 @@ package listener
 import (
 	"crypto/tls"
 	"errors"
+	"io"
+	"net"
 	"testing"
 	"testing/synctest"
-	"time"
+
+	"github.com/cuemby/warren/internal/manager/turns"
 )
 
-func TestHandshakeRefusedAfterLongWaitBehindManyOthers(t *testing.T) {
-	for _, c := range []struct {
-		protocol string
-		wait     time.Duration
-		others   int64
-		want     error
-	}{
-		{"h2", maxHandshakeWait, manyHandshakes + 1, nil},
-		{"h2", time.Hour, manyHandshakes, nil},
-		{"h2", maxHandshakeWait + time.Millisecond, manyHandshakes + 1, errBusy},
-		{"raft", time.Hour, manyHandshakes + 1, nil},
-	} {
+func TestOnlyHandshakesOfManagersSkipTheQueue(t *testing.T) {
+	for protocol, want := range map[string]error{"h2": errBusy, "raft": nil} {
 		synctest.Test(t, func(t *testing.T) {
 			s := New(Options{Protocols: map[string]func(*tls.Conn){"raft": func(*tls.Conn) {}}})
-			s.waiting.Store(c.others)
-			for range handshakesAtOnce {
-				s.handshakes <- struct{}{}
-			}
-			defer time.AfterFunc(c.wait, func() { <-s.handshakes }).Stop()
-			if _, err := s.awaitTurn(&tls.ClientHelloInfo{SupportedProtos: []string{c.protocol}}); !errors.Is(err, c.want) {
-				t.Errorf("%s after %v: got error %v, want %v", c.protocol, c.wait, err, c.want)
+			s.handshakes = turns.NewestFirst(0)
+			if _, err := s.awaitTurn(&tls.ClientHelloInfo{SupportedProtos: []string{protocol}}); !errors.Is(err, want) {
+				t.Errorf("%s: got error %v, want %v", protocol, err, want)
 			}
 		})
+	}
+}
+
+func TestNoHandshakeWithClientThatHasLeft(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	client, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	server, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	s, hello := New(Options{}), &tls.ClientHelloInfo{Conn: server}
+	if _, err := client.Write([]byte("unread")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.awaitTurn(hello); err != nil {
+		t.Errorf("a client that waits got the error %v", err)
+	}
+	client.Close()
+	if _, err := io.ReadAll(server); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.awaitTurn(hello); !errors.Is(err, errBusy) {
+		t.Errorf("a client that has left got the error %v", err)
 	}
 }
