@@ -39,6 +39,10 @@ const (
 	// forward calls to the leader on few connections, so even the sessions of agents could stop.
 	// Go's clients use the same limit as maxUnread.
 	maxUnread = 1 << 30
+	// maxFrame limits the frames of HTTP/2 that clients send. Go's client keeps a buffer of this size
+	// for each call that sends a stream, up to 512 KiB (frameScratchBufferLen in net/http). With Go's
+	// default, a manager that forwards the sessions of 2,500 agents would need 1.3 GB for them.
+	maxFrame = 64 << 10
 	// PingAfter is how long a connection may be silent before the manager pings the other side. It
 	// also limits how long the answer to this ping may take, and how long every write may take.
 	PingAfter = 15 * time.Second
@@ -145,7 +149,7 @@ func (s *Server) newListener(l net.Listener, handler http.Handler) *listener {
 		ErrorLog:          slog.NewLogLogger(s.options.Logger.Handler(), slog.LevelDebug),
 		ConnContext:       caller.Connected,
 		HTTP2: &http.HTTP2Config{
-			MaxConcurrentStreams: maxStreams, MaxReceiveBufferPerConnection: maxUnread,
+			MaxConcurrentStreams: maxStreams, MaxReceiveBufferPerConnection: maxUnread, MaxReadFrameSize: maxFrame,
 			SendPingTimeout: PingAfter, PingTimeout: PingAfter, WriteByteTimeout: PingAfter,
 		},
 	}
