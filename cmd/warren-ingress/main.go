@@ -17,6 +17,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/cuemby/warren/internal/daemonflags"
+	"github.com/cuemby/warren/internal/gcpacer"
 	"github.com/cuemby/warren/internal/ingress"
 	"github.com/cuemby/warren/internal/version"
 )
@@ -56,7 +57,12 @@ func run(args []string, stdout, stderr io.Writer) int {
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	reload := make(chan os.Signal, 1)
 	signal.Notify(reload, syscall.SIGHUP)
-	if err := ingress.Run(ctx, f.ingress(logger, reload), func() { notify(logger, daemon.SdNotifyReady) }); err != nil {
+	finishStart := gcpacer.Start()
+	ready := func() {
+		notify(logger, daemon.SdNotifyReady)
+		finishStart()
+	}
+	if err := ingress.Run(ctx, f.ingress(logger, reload), ready); err != nil {
 		logger.Error("warren-ingress cannot run", "error", err)
 		return exitFailed
 	}

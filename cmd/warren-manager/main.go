@@ -11,13 +11,13 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"os/signal"
 	"syscall"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/cuemby/warren/internal/daemonflags"
+	"github.com/cuemby/warren/internal/gcpacer"
 	"github.com/cuemby/warren/internal/manager"
 	"github.com/cuemby/warren/internal/version"
 	"github.com/cuemby/warren/internal/watchdog"
@@ -62,7 +62,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 		return exitDone
 	}
 
-	finishStart := tuneMemory()
+	finishStart := gcpacer.Start() // the start needs much memory to compile the validation rules of the API
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
@@ -109,16 +109,6 @@ func watch(ctx context.Context, socket string, logger *slog.Logger) <-chan struc
 		watchdog.Keep(ctx, socket, warrenv1connect.ManagerServiceGetManagerProcedure, logger)
 	}()
 	return done
-}
-
-// tuneMemory starts the garbage collector's pacer, unless GOGC is set in the environment. Call the
-// returned function when the manager has started: it releases the memory that only the start
-// needed. Most of this memory was used to compile the validation rules of the API's fields.
-func tuneMemory() (finishStart func()) {
-	if os.Getenv("GOGC") != "" {
-		return func() {}
-	}
-	return startGCPacer().finishStart
 }
 
 // notify reports the manager's status to systemd, if systemd started the manager. The first status

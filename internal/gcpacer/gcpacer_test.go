@@ -1,11 +1,11 @@
-package main
+package gcpacer
 
 import (
 	"testing"
 	"time"
 )
 
-func TestGoGarbageCollectionOfIdleAndBusyManager(t *testing.T) {
+func TestGoGarbageCollectionOfIdleAndBusyDaemon(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		live    uint64
