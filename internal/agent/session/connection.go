@@ -34,6 +34,7 @@ type connection struct {
 	transport *http.Transport
 	// certificate is the node's certificate at the time when the connection was created.
 	certificate *tls.Certificate
+	dialer      net.Dialer
 
 	mu     sync.Mutex
 	conns  []net.Conn
@@ -45,7 +46,7 @@ type connection struct {
 func newConnection(manager string, config *tls.Config, patience time.Duration) *connection {
 	var protocols http.Protocols
 	protocols.SetHTTP2(true)
-	c := &connection{certificate: certificateOf(config)}
+	c := &connection{certificate: certificateOf(config), dialer: net.Dialer{Timeout: dialTimeout}}
 	c.transport = &http.Transport{
 		Protocols: &protocols, DialContext: c.dial,
 		TLSClientConfig: config, TLSHandshakeTimeout: patience,
@@ -72,7 +73,7 @@ func certificateOf(config *tls.Config) *tls.Certificate {
 }
 
 func (c *connection) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, network, address)
+	conn, err := c.dialer.DialContext(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}

@@ -1,17 +1,20 @@
 package session
 
 import (
+	"net"
+	"syscall"
 	"time"
 
 	"connectrpc.com/connect/v2"
+	"golang.org/x/sys/unix"
 
 	"github.com/cuemby/warren/internal/rpc"
 )
 
 // When the leader changes, all agents need a new session at the same time. With thousands of agents,
 // the managers need seconds for this, and each repeated attempt adds to their work. An agent recognizes
-// such a cluster by the long time between its heartbeats. A new leader waits two and a half times as
-// long for each node. So the agent can wait longer for a manager, and stays with a manager that works.
+// such a cluster by the long time between its heartbeats. A new leader waits at least two and a half times
+// as long for each node. So the agent can wait longer, and stays with a manager that works.
 
 // patience returns how long a manager may take from the start of the connection to its welcome.
 func (c *client) patience() time.Duration {
@@ -48,5 +51,29 @@ func (c *client) connectionTo(manager string) *connection {
 		}
 		s.conn.close()
 	}
-	return newConnection(manager, config, c.patience())
+	conn := newConnection(manager, config, c.patience())
+	probeMachine(&conn.dialer)
+	return conn
+}
+
+// A machine that loses its power closes no connection, and with rare heartbeats the agent would notice
+// this only after half a minute. So the kernel sends a keep-alive probe if a session is silent for
+// probeAfter, and then every second. The kernel of the manager answers, which costs the manager nothing.
+// The connection fails if there is no answer for machineTimeout, neither to probes nor to data
+// (TCP_USER_TIMEOUT in tcp(7)).
+const (
+	probeAfter     = 2 * time.Second
+	machineTimeout = 6 * time.Second
+)
+
+// probeMachine makes the connections of a dialer fail soon if the other machine does not answer. It is
+// not for streams of data: their receiver may stop reading for longer, which also counts as no answer.
+func probeMachine(d *net.Dialer) {
+	d.KeepAliveConfig = net.KeepAliveConfig{Enable: true, Idle: probeAfter, Interval: time.Second}
+	d.Control = func(_, _ string, socket syscall.RawConn) error {
+		return socket.Control(func(fd uintptr) {
+			// Without this option, heartbeats still detect the failure.
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(machineTimeout.Milliseconds()))
+		})
+	}
 }

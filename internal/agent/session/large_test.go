@@ -1,10 +1,13 @@
 package session
 
 import (
+	"errors"
+	"net"
 	"testing"
 	"time"
 
 	"connectrpc.com/connect/v2"
+	"golang.org/x/sys/unix"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -47,5 +50,40 @@ func TestPatienceGrowsWithHeartbeatInterval(t *testing.T) {
 		if got := c.patience(); got != want {
 			t.Errorf("with the interval %v: got %v, want %v", interval, got, want)
 		}
+	}
+}
+
+func TestIdleConnectionFailsIfMachineOfManagerIsSilent(t *testing.T) {
+	t.Parallel()
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	c := &client{Options: newFakeAgent(t).options()}
+	conn, err := c.connectionTo(l.Addr().String()).dial(t.Context(), "tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	manager, err := l.AcceptTCP()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer manager.Close()
+	socket, err := manager.File()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer socket.Close()
+	dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+	if err := unix.SetsockoptSockFprog(int(socket.Fd()), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll); err != nil {
+		t.Fatal(err)
+	}
+	if err := conn.SetReadDeadline(time.Now().Add(pingAfter)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, unix.ETIMEDOUT) {
+		t.Errorf("got the error %v, want the kernel's timeout", err)
 	}
 }

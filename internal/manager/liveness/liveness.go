@@ -41,10 +41,10 @@ const (
 	DefaultRestartGrace = time.Minute
 )
 
-// gracePerNode extends the default grace period of large clusters. If a manager fails that is not the
-// leader, the sessions of all its agents break, and they need seconds to connect again. The value gives
-// them as much time as a silent node has: 2.5 heartbeats, of which the leader receives 200 in a second.
-const gracePerNode = 12500 * time.Microsecond
+// gracePerNode extends the default grace period in the same proportion as heartbeats become rarer in
+// clusters with more than 200 nodes. If a manager fails, its agents may notice this only after three
+// heartbeats, and thousands of them need seconds to connect again.
+const gracePerNode = DefaultNodeGrace / 200
 
 // Limits for nodes that other nodes watch. They apply only if users have not chosen a grace period.
 const (

@@ -106,9 +106,9 @@ func TestDefaultGraceGrowsWithLargeCluster(t *testing.T) {
 		nodes int
 		want  time.Duration
 	}{
-		{"small cluster", statetest.Node("n1", silent), nil, 280, DefaultNodeGrace},
-		{"large cluster", statetest.Node("n1", silent), nil, 4000, 50 * time.Second},
-		{"answering node", statetest.Node("n1", silent, answering), nil, 4000, 50 * time.Second},
+		{"small cluster", statetest.Node("n1", silent), nil, 200, DefaultNodeGrace},
+		{"large cluster", statetest.Node("n1", silent), nil, 4000, 70 * time.Second},
+		{"answering node", statetest.Node("n1", silent, answering), nil, 4000, 70 * time.Second},
 		{"unreachable node", statetest.Node("n1", silent, unreachable), nil, 4000, unreachableGrace},
 		{"chosen grace", statetest.Node("n1", silent), chosen, 4000, 5 * time.Second},
 	} {
