@@ -124,10 +124,10 @@ test-kernel: host-packages bin/gotestsum ## Run what needs a kernel of its own (
 	@bin/gotestsum --format testname --raw-command -- go tool test2json -t -p test/kernel \
 		build/test-kernel -run '$(RUN)' -image "$$(./test/kernel/diskimage.sh --path)"
 
-bench: setup build ## Measure the speed (RUN=regexp, LOAD=60s, SWARM=1 beside Docker Swarm, COMPARE=commit); also writes build/bench.json
+bench: setup build ## Measure the speed (RUN=regexp or RUN=. for all benchmarks, LOAD=60s, SWARM=1 beside Docker Swarm, COMPARE=commit); also writes build/bench.json
 	@$(COMPILE) -o build/bench ./test/bench
 	@$(if $(SWARM),$(SUDO) ./test/bench/swarmroot.sh)
-	@$(if $(COMPARE),./test/bench/compare.sh '$(COMPARE)') $(SUDO) ./build/bench -run '$(RUN)' $(if $(LOAD),-load $(LOAD)) \
+	@$(if $(COMPARE),./test/bench/compare.sh '$(COMPARE)') $(SUDO) ./build/bench -run '$(if $(filter-out file,$(origin RUN)),$(RUN))' $(if $(LOAD),-load $(LOAD)) \
 		$(if $(COMPARE),-compare,-json build/bench.json $(if $(SWARM),-swarm "$$(./test/bench/swarmroot.sh --path)"))
 
 lint: bin/buf bin/golangci-lint $(PAGE)/node_modules ## Check format, style, the API's rules and its compatibility, generated code

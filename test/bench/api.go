@@ -84,25 +84,42 @@ func (b *bench) creates(ctx context.Context, callers int) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, c.close()) }()
+	rate, err := callRate(callers, floorTime, func() error {
+		_, err := c.cluster.GetVersion(ctx, &warrenv1.GetVersionRequest{})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	b.row(fmt.Sprintf("calls_per_s_%d", callers), rate, "/s", "floor: calls that do nothing, over the unix socket")
 	var serial atomic.Int64
+	rate, err = callRate(callers, createTime, func() error {
+		return c.create(ctx, hostSpec(fmt.Sprintf("api-%d", serial.Add(1)), "hello:1", 0))
+	})
+	if err != nil {
+		return err
+	}
+	b.row(fmt.Sprintf("creates_per_s_%d", callers), rate, "/s", "service creates, durable, over the unix socket")
+	return nil
+}
+
+// callRate repeats a call with several callers, and returns the number of calls in a second.
+func callRate(callers int, during time.Duration, call func() error) (float64, error) {
+	var calls atomic.Int64
 	var group errgroup.Group
 	begin := time.Now()
 	for range callers {
 		group.Go(func() error {
-			for time.Since(begin) < createTime {
-				if err := c.create(ctx, hostSpec(fmt.Sprintf("api-%d", serial.Add(1)), "hello:1", 0)); err != nil {
+			for ; time.Since(begin) < during; calls.Add(1) {
+				if err := call(); err != nil {
 					return err
 				}
 			}
 			return nil
 		})
 	}
-	if err := group.Wait(); err != nil {
-		return err
-	}
-	rate := float64(serial.Load()) / time.Since(begin).Seconds()
-	b.row(fmt.Sprintf("creates_per_s_%d", callers), rate, "/s", "service creates, durable, over the unix socket")
-	return nil
+	err := group.Wait()
+	return float64(calls.Load()) / time.Since(begin).Seconds(), err
 }
 
 func (b *bench) lists(ctx context.Context) (err error) {

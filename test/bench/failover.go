@@ -12,7 +12,6 @@ import (
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -151,20 +150,7 @@ func (s *seat) create(ctx context.Context, name string) error {
 // is the leader.
 func (t *trio) creates(ctx context.Context) (float64, error) {
 	var serial atomic.Int64
-	var group errgroup.Group
-	begin := time.Now()
-	for range maxCallers {
-		group.Go(func() error {
-			for time.Since(begin) < createTime {
-				if err := t.all[0].create(ctx, fmt.Sprintf("api-%d", serial.Add(1))); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-	}
-	err := group.Wait()
-	return float64(serial.Load()) / time.Since(begin).Seconds(), err
+	return callRate(maxCallers, createTime, func() error { return t.all[0].create(ctx, fmt.Sprintf("api-%d", serial.Add(1))) })
 }
 
 // killLeader kills the leader and returns how long it took until the next write succeeded. Then it

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,10 +19,10 @@ import (
 
 const (
 	fleetNodes    = 5000
-	fleetServices = 5000 // each on a network of its own
-	fleetReplicas = 20   // of each service
-	fleetIdle     = 20 * time.Second
-	fleetSettle   = 10 * time.Second // until all nodes know the others
+	fleetServices = 5000             // each on a network of its own
+	fleetReplicas = 20               // of each service
+	fleetIdle     = 25 * time.Second // the time between two heartbeats of a node
+	fleetSettle   = 5 * time.Second  // until all nodes know the others
 	fleetJoins    = 16               // nodes that join at the same time
 	fleetAtMost   = 10 * time.Minute
 )
@@ -29,27 +30,27 @@ const (
 // measureFleet measures a manager with 5,000 nodes and 100,000 tasks. As in measureLoad, the nodes are
 // sessions of this process, with connections, certificates, heartbeats, reports and endpoints as real nodes
 // have them.
-func measureFleet(ctx context.Context, b *bench) error {
-	return b.withFleet(ctx, &fleet{size: fleetServices, overlays: true}, (*fleet).measure)
-}
-
-// withFleet starts the manager of a fleet, and calls the function `measure`.
-func (b *bench) withFleet(ctx context.Context, f *fleet, measure func(*fleet, context.Context, *bench) error) (err error) {
+func measureFleet(ctx context.Context, b *bench) (err error) {
+	const multiplier = "WARREN_MANAGER_RAFT_MULTIPLIER"
+	if err := os.Setenv(multiplier, "5"); err != nil { // as docs/planning.md recommends
+		return err
+	}
+	defer os.Unsetenv(multiplier)
 	addr, err := freeAddress()
 	if err != nil {
 		return err
 	}
+	f := &fleet{all: make([]*node, fleetNodes), peers: map[string]specs.PeersDigest{}, assigned: map[string]struct{}{}}
 	// The default range has room for 4,096 nodes with 253 tasks.
 	f.cluster, err = b.startManagerOn(ctx, nil, addr, &warrenv1.ClusterSpec{OnlyUsedServices: true, Network: &warrenv1.ClusterNetwork{NodePrefix: 25}})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.close()) }()
-	f.peers, f.assigned, f.managers = map[string]specs.PeersDigest{}, map[string]struct{}{}, []string{addr}
 	ctx, stop := context.WithCancel(ctx)
 	defer f.sessions.Wait()
 	defer stop()
-	return measure(f, ctx, b)
+	return f.measure(ctx, b)
 }
 
 func (f *fleet) measure(ctx context.Context, b *bench) error {
@@ -83,7 +84,10 @@ func (f *fleet) measure(ctx context.Context, b *bench) error {
 	if err := f.measureChange(ctx, b); err != nil {
 		return err
 	}
-	return f.measureRestart(ctx, b)
+	if err := f.measurePowerCut(ctx, b); err != nil {
+		return err
+	}
+	return f.measureFailover(ctx, b)
 }
 
 // idle measures how much of a processor the manager needs while nothing changes.
@@ -100,13 +104,12 @@ func (b *bench) idle(ctx context.Context, c *cluster, name, remark string) error
 // fleet is a large number of simulated nodes.
 type fleet struct {
 	*cluster
-	size     int  // the number of services
-	overlays bool // the nodes report an overlay, so they receive each other as peers
-	sessions sync.WaitGroup
-	running  atomic.Int64 // tasks that the nodes have reported as running
+	all       []*node
+	stopNodes context.CancelFunc // ends their sessions
+	sessions  sync.WaitGroup
+	running   atomic.Int64 // tasks that the nodes have reported as running
 
 	mu       sync.Mutex
-	managers []string                     // their addresses
 	peers    map[string]specs.PeersDigest // of each node: see notePeers
 	allPeers specs.PeersDigest
 	assigned map[string]struct{}            // the nodes that have received all their assignments
@@ -116,11 +119,13 @@ type fleet struct {
 
 // join joins all nodes. It returns when the cluster has a session with each of them.
 func (f *fleet) join(ctx context.Context) error {
+	running, stop := context.WithCancel(ctx)
+	f.stopNodes = stop
 	group, joining := errgroup.WithContext(ctx)
 	group.SetLimit(fleetJoins)
 	for i := range fleetNodes {
 		group.Go(func() error {
-			n, err := f.cluster.join(joining)
+			n, err := f.cluster.join(joining, fmt.Sprintf("node-%04d", i))
 			if err != nil {
 				return err
 			}
@@ -128,17 +133,10 @@ func (f *fleet) join(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			if f.overlays {
-				n.overlay = &warrenv1.OverlayStatus{State: warrenv1.OverlayState_OVERLAY_STATE_UP, PublicKey: key.PublicKey().String(), ListenPort: 7421}
-			}
-			n.onMessage = func(m *warrenv1.AttendResponse) {
-				if f.note(n.id, m); i < 2 {
-					f.notePeers(m.GetPeers())
-				}
-			}
-			n.peersDigest = func() []byte { return f.peersDigest(n.id) }
-			n.onRunning = func(tasks int) { f.running.Add(int64(tasks)) }
-			f.sessions.Go(func() { f.remain(ctx, n, fmt.Sprintf("node-%04d", i)) })
+			n.overlay = &warrenv1.OverlayStatus{State: warrenv1.OverlayState_OVERLAY_STATE_UP, PublicKey: key.PublicKey().String(), ListenPort: 7421}
+			n.fleet, n.storesPeers = f, i < 2
+			f.all[i] = n
+			f.attend(running, n)
 			return nil
 		})
 	}
@@ -148,11 +146,16 @@ func (f *fleet) join(ctx context.Context) error {
 	return f.awaitSessions(ctx)
 }
 
+// attend starts the agent of a node.
+func (f *fleet) attend(ctx context.Context, n *node) {
+	f.sessions.Go(func() { _ = n.attend(ctx) }) // fails only for a node that was removed
+}
+
 // createServices creates all services with 16 callers.
 func (f *fleet) createServices(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(fleetJoins)
-	for i := range f.size {
+	for i := range fleetServices {
 		group.Go(func() error {
 			name := fmt.Sprintf("load-%d", i)
 			if _, err := f.networks.CreateNetwork(ctx, &warrenv1.CreateNetworkRequest{Spec: &warrenv1.NetworkSpec{Name: name}}); err != nil {
@@ -169,25 +172,25 @@ func (f *fleet) createServices(ctx context.Context) error {
 // awaitTasks waits until the nodes have reported all tasks as running, and the manager has stored the
 // last report.
 func (f *fleet) awaitTasks(ctx context.Context) error {
-	err := untilAtMost(ctx, fleetAtMost, "all tasks run", func() (bool, error) { return f.running.Load() >= int64(f.size)*fleetReplicas, nil })
+	err := untilAtMost(ctx, fleetAtMost, "all tasks run", func() (bool, error) { return f.running.Load() >= fleetServices*fleetReplicas, nil })
 	if err != nil {
 		return err
 	}
-	return f.converged(ctx, fmt.Sprintf("load-%d", f.size-1))
+	return f.converged(ctx, fmt.Sprintf("load-%d", fleetServices-1))
 }
 
-// note records when a node has received the awaited endpoints, or all its assignments.
-func (f *fleet) note(node string, m *warrenv1.AttendResponse) {
-	if m.GetEndpoints() == nil && !m.GetAssignments().GetFull() {
-		return
-	}
+// noteAssigned records that a node has received all its assignments.
+func (f *fleet) noteAssigned(node string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if m.GetEndpoints() == nil {
-		f.assigned[node] = struct{}{}
-		return
-	}
-	if _, known := f.informed[node]; !known && f.awaited != nil && f.awaited(m.GetEndpoints()) {
+	f.assigned[node] = struct{}{}
+}
+
+// noteEndpoints records when a node has received the awaited endpoints.
+func (f *fleet) noteEndpoints(node string, e *warrenv1.Endpoints) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if _, known := f.informed[node]; !known && f.awaited != nil && f.awaited(e) {
 		f.informed[node] = time.Now()
 	}
 }

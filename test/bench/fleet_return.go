@@ -2,45 +2,42 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// failoverAtMost limits how long measureFailover waits for the nodes.
-const failoverAtMost = 2 * time.Minute
-
-// measureRestart kills the only manager and starts it again.
-func (f *fleet) measureRestart(ctx context.Context, b *bench) error {
+// measurePowerCut kills the only manager and all agents, and starts all of them again at once.
+func (f *fleet) measurePowerCut(ctx context.Context, b *bench) error {
 	took, err := f.afterKill(ctx, func() (err error) {
-		f.manager, err = f.startProcess(b.bin)
-		return err
+		f.stopNodes()
+		f.sessions.Wait()
+		if f.manager, err = f.startProcess(b.bin); err != nil {
+			return err
+		}
+		running, stop := context.WithCancel(ctx)
+		f.stopNodes = stop
+		for _, n := range f.all {
+			f.attend(running, n)
+		}
+		return nil
 	})
 	if err != nil {
 		return err
 	}
-	b.row("fleet_restart_s", took.Seconds(), "s", "from the kill of the only manager, which restarts at once, until all nodes have their assignments again")
+	b.row("fleet_power_cut_s", took.Seconds(), "s", "from the restart of the only manager and all agents until all nodes have their assignments again")
 	return nil
 }
 
-// measureFleetFailover measures three managers with 5,000 nodes and 10,000 tasks. It has fewer tasks than
-// measureFleet, because all managers and nodes share the processors of this machine.
-func measureFleetFailover(ctx context.Context, b *bench) error {
-	return b.withFleet(ctx, &fleet{size: fleetServices / 10}, (*fleet).measureFailover)
-}
-
-// measureFailover starts all nodes and tasks, adds two managers, and kills the leader.
+// measureFailover adds two managers, and kills the leader, to which all nodes are connected.
 func (f *fleet) measureFailover(ctx context.Context, b *bench) (err error) {
-	for _, step := range []func(context.Context) error{f.join, f.createServices, f.awaitTasks} {
-		if err := step(ctx); err != nil {
-			return err
-		}
-	}
 	var others trio
 	defer func() { err = errors.Join(err, others.close()) }()
 	for range managers - 1 {
@@ -55,33 +52,41 @@ func (f *fleet) measureFailover(ctx context.Context, b *bench) (err error) {
 		if err := s.join(ctx, f.membership, f.addr); err != nil {
 			return fmt.Errorf("add a manager: %w", err)
 		}
-		f.mu.Lock()
-		f.managers = append(f.managers, s.addr)
-		f.mu.Unlock()
 	}
-	time.Sleep(fleetSettle)
-	f.mu.Lock()
-	clear(f.assigned)
-	f.mu.Unlock()
+	// Nodes receive the addresses of the new managers before they receive this change.
 	if _, err := f.publish(ctx, "three-managers", 9000); err != nil {
 		return err
 	}
-	time.Sleep(settle)
-	f.mu.Lock()
-	b.row("fleet_broken_sessions", float64(len(f.assigned)), "", "nodes that had to connect again when the leader of three managers sent a change to all nodes")
-	f.mu.Unlock()
-	waiting, cancel := context.WithTimeout(ctx, failoverAtMost)
-	defer cancel()
-	took, err := f.afterKill(waiting, func() error { return nil })
-	if errors.Is(err, context.DeadlineExceeded) {
-		b.row("fleet_failover_s", failoverAtMost.Seconds(), "s", "or more: not all nodes were back after this time")
-		return nil
+	floor, err := f.handshakes(ctx, others.all[0].addr)
+	if err != nil {
+		return fmt.Errorf("measure the TLS handshakes alone: %w", err)
 	}
+	took, err := f.afterKill(ctx, func() error { return nil })
 	if err != nil {
 		return err
 	}
 	b.row("fleet_failover_s", took.Seconds(), "s", "from the kill of the leader of three managers until all nodes have their assignments again")
+	b.row("fleet_failover_ratio", float64(took)/float64(floor), "", fmt.Sprintf("floor %v: a TLS handshake of each node", floor.Round(100*time.Millisecond)))
 	return nil
+}
+
+// handshakes returns how long it takes until each node has completed a TLS handshake with a manager.
+func (f *fleet) handshakes(ctx context.Context, manager string) (time.Duration, error) {
+	var group errgroup.Group
+	group.SetLimit(fleetJoins)
+	begin := time.Now()
+	for _, n := range f.all {
+		group.Go(func() error {
+			conn, err := (&tls.Dialer{Config: pki.NewHolder(n.credentials).ClientConfig()}).DialContext(ctx, "tcp", manager)
+			if err != nil {
+				return err
+			}
+			_, err = conn.Read(make([]byte, 1)) // the manager's first frame of HTTP/2
+			return errors.Join(err, conn.Close())
+		})
+	}
+	err := group.Wait()
+	return time.Since(begin), err
 }
 
 // afterKill kills the first manager, and calls the function `then`. It returns how long it takes until all
@@ -117,26 +122,6 @@ func (f *fleet) awaitSessions(ctx context.Context) error {
 		defer f.mu.Unlock()
 		return len(f.assigned) == fleetNodes, nil
 	})
-}
-
-// remain keeps a session open until ctx ends. Like an agent, the node tries the other managers at once
-// when its session breaks, and all managers again after a random wait. Unlike an agent, it waits for a
-// manager without a limit: when all nodes connect, this process itself needs more than an agent's 3 s.
-func (f *fleet) remain(ctx context.Context, n *node, hostname string) {
-	for ctx.Err() == nil {
-		_ = n.attend(ctx, hostname) // ends when the manager does
-		f.mu.Lock()
-		others := slices.Clone(f.managers[1:]) // only the first manager is killed
-		f.mu.Unlock()
-		if len(others) > 0 {
-			n.useManager(others[rand.N(len(others))])
-			_ = n.attend(ctx, hostname)
-		}
-		select {
-		case <-time.After(500*time.Millisecond + rand.N(500*time.Millisecond)):
-		case <-ctx.Done():
-		}
-	}
 }
 
 // notePeers records the peers that a node has received. An agent stores its peers, but 25 million of them

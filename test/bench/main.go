@@ -46,7 +46,6 @@ var benchmarks = []benchmark{
 	{"output", measureOutput},
 	{"load100k", measureLoad},
 	{"fleet", measureFleet},
-	{"fleet_failover", measureFleetFailover},
 	{"mesh", measureMesh},
 	{"dashboard", measureDashboard},
 	{"docker_api", measureDockerAPI},
@@ -82,6 +81,10 @@ var benchmarks = []benchmark{
 	{"swarm_output", onSwarm(measureSwarmOutput)},
 }
 
+// headline matches the benchmarks that run if the command line names none. The pattern "." matches
+// all benchmarks.
+const headline = `^(start|crash|api|memory|fleet|failover|overlay|node_loss|cp|ingress|volume_backup|(swarm_)?(rollout_50|drain)|swarm_(crash|node_loss))$`
+
 // bench contains what all benchmarks share, such as the results.
 type bench struct {
 	bin     string
@@ -113,15 +116,15 @@ func run() (err error) {
 	// treat SIGPIPE as a request to stop either: the signal also arrives when a manager is killed
 	// while the benchmark writes to it.
 	signal.Ignore(syscall.SIGPIPE)
-	pattern := flag.String("run", "", "measure only what matches this regular expression")
+	pattern := flag.String("run", "", "measure what matches this regular expression, instead of the headline figures")
 	file := flag.String("json", "build/bench.json", "where the figures are written")
 	bin := flag.String("bin", "bin", "folder of the binaries to measure")
-	rounds := flag.Int("rounds", 5, "rounds of each timing; the median is quoted")
+	rounds := flag.Int("rounds", 3, "rounds of each timing; the median is quoted")
 	load := flag.Duration("load", 15*time.Second, "how long each run of failed_requests lasts")
 	swarmRoot := flag.String("swarm", "", "measure Docker Swarm as well, on machines with this root file system (swarmroot.sh)")
 	other := flag.String("compare", "", "compare with the commit in this folder (compare.sh)")
 	flag.Parse()
-	chosen, err := regexp.Compile(*pattern)
+	chosen, err := regexp.Compile(cmp.Or(*pattern, headline))
 	if err != nil {
 		return fmt.Errorf("-run: %w", err)
 	}
