@@ -81,8 +81,8 @@ var benchmarks = []benchmark{
 	{"swarm_output", onSwarm(measureSwarmOutput)},
 }
 
-// headline matches the benchmarks that run if the command line names none. The pattern "." matches
-// all benchmarks.
+// headline matches the benchmarks that run without the flag -run. To run all benchmarks, use
+// `-run .`.
 const headline = `^(start|crash|api|memory|fleet|failover|overlay|node_loss|cp|ingress|volume_backup|(swarm_)?(rollout_50|drain)|swarm_(crash|node_loss))$`
 
 // bench contains what all benchmarks share, such as the results.

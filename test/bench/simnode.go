@@ -180,8 +180,8 @@ func (n *node) Take(limit int) (taken []*warrenv1.TaskReport) {
 	return taken
 }
 
-// nodeNetwork is the overlay of a simulated node. Like the types below, it embeds the interface for the
-// methods that no benchmark causes a call of.
+// nodeNetwork is the overlay of a simulated node. Like the types below, it implements only the methods
+// that the benchmarks need. The other methods belong to the embedded nil interface, and would panic.
 type nodeNetwork struct {
 	session.Network
 	n *node

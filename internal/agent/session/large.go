@@ -12,16 +12,18 @@ import (
 )
 
 // When the leader changes, all agents need a new session at the same time. With thousands of agents,
-// the managers need seconds for this, and each repeated attempt adds to their work. An agent recognizes
-// such a cluster by the long time between its heartbeats. A new leader waits at least two and a half times
-// as long for each node. So the agent can wait longer, and stays with a manager that works.
+// the managers need seconds for this, and each repeated attempt adds to their work. So agents of large
+// clusters wait longer for a manager, and keep their connection if only the leader has changed.
+//
+// An agent recognizes a large cluster by its long heartbeat interval. It waits for one interval. A new
+// leader waits at least 2.5 intervals for the node, so no task moves meanwhile.
 
 // patience returns how long a manager may take from the start of the connection to its welcome.
 func (c *client) patience() time.Duration {
 	return max(welcomeTimeout, time.Duration(c.lastInterval.Load()))
 }
 
-// spare is the open connection of a session that the manager has ended.
+// spare is a connection that stays open after its session has ended, for the next session.
 type spare struct {
 	manager string
 	conn    *connection
@@ -66,8 +68,9 @@ const (
 	machineTimeout = 6 * time.Second
 )
 
-// probeMachine makes the connections of a dialer fail soon if the other machine does not answer. It is
-// not for streams of data: their receiver may stop reading for longer, which also counts as no answer.
+// probeMachine sets the socket options that detect a failed machine after machineTimeout. Use it only
+// for sessions. The receiver of a stream of logs or files may stop reading for longer, and the kernel
+// would then end the connection, too.
 func probeMachine(d *net.Dialer) {
 	d.KeepAliveConfig = net.KeepAliveConfig{Enable: true, Idle: probeAfter, Interval: time.Second}
 	d.Control = func(_, _ string, socket syscall.RawConn) error {

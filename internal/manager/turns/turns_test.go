@@ -87,7 +87,7 @@ func TestCanceledWaitTakesNoTurn(t *testing.T) {
 		synctest.Wait()
 		q.leave(false)
 		if len(served) > 0 || !q.Wait(cancel) {
-			t.Errorf("%d canceled goroutines had a turn, or the turn is lost", len(served))
+			t.Errorf("%d canceled goroutines had a turn, want 0 and a free turn for the next caller", len(served))
 		}
 	})
 }
