@@ -364,3 +364,50 @@ func TestAcknowledgedWritesSurviveKilledManager(t *testing.T) {
 		t.Errorf("got only %d acknowledged writes", len(acknowledged))
 	}
 }
+
+// heartbeatTransport gives the test raft's handler for heartbeats.
+type heartbeatTransport struct {
+	*raft.InmemTransport
+	beat func(raft.RPC)
+}
+
+func (h *heartbeatTransport) SetHeartbeatHandler(beat func(raft.RPC)) { h.beat = beat }
+
+// slowVotes needs a second to store the term.
+type slowVotes struct{ raft.StableStore }
+
+func (s slowVotes) SetUint64(key []byte, value uint64) error {
+	time.Sleep(time.Second)
+	return s.StableStore.SetUint64(key, value)
+}
+
+func TestCloseWaitsForHeartbeatThatStoresTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, inMemory := raft.NewInmemTransport("m1")
+		transport := &heartbeatTransport{InmemTransport: inMemory}
+		o := memberOptions("m1", t.TempDir(), transport, nil)
+		disk, err := o.disk()
+		if err != nil {
+			t.Fatal(err)
+		}
+		disk.Stable, o.Disk = slowVotes{disk.Stable}, disk
+		n, err := Open(o, state.NewFSM(state.NewStore()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		answers := make(chan raft.RPCResponse, 2)
+		beat := raft.RPC{RespChan: answers, Command: &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("m2")}, Term: 7}}
+		go transport.beat(beat)
+		synctest.Wait()
+		if err := n.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if answer := <-answers; answer.Error != nil {
+			t.Errorf("the heartbeat before Close: %v", answer.Error)
+		}
+		transport.beat(beat)
+		if answer := <-answers; !errors.Is(answer.Error, raft.ErrTransportShutdown) {
+			t.Errorf("the heartbeat after Close: %v", answer.Error)
+		}
+	})
+}

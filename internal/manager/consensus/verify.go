@@ -26,6 +26,8 @@ type ackTransport struct {
 	mu       sync.Mutex
 	sent     uint64 // number of messages so far
 	answered map[raft.ServerID]answer
+	closed   bool
+	beats    sync.WaitGroup // the heartbeats that raft is processing
 }
 
 // answer is the newest message that a member has acknowledged, and its term.
@@ -95,8 +97,30 @@ func (t *ackTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress,
 	return voting.RequestPreVote(id, addr, args, resp)
 }
 
+// SetHeartbeatHandler implements raft.Transport. Raft processes heartbeats on the goroutines of the
+// transport, and its shutdown does not wait for them. A heartbeat can write the term, and raft panics
+// if that fails. So Close waits for them, before the node closes its files.
+func (t *ackTransport) SetHeartbeatHandler(process func(raft.RPC)) {
+	t.Transport.SetHeartbeatHandler(func(beat raft.RPC) {
+		t.mu.Lock()
+		if t.closed {
+			t.mu.Unlock()
+			beat.Respond(nil, raft.ErrTransportShutdown)
+			return
+		}
+		t.beats.Add(1)
+		t.mu.Unlock()
+		defer t.beats.Done()
+		process(beat)
+	})
+}
+
 // Close implements raft.WithClose.
 func (t *ackTransport) Close() error {
+	t.mu.Lock()
+	t.closed = true
+	t.mu.Unlock()
+	t.beats.Wait()
 	if c, ok := t.Transport.(raft.WithClose); ok {
 		return c.Close()
 	}
