@@ -208,6 +208,13 @@ func (w nodeNetwork) PeersDigest() []byte {
 	return w.n.fleet.peersDigest(w.n.id)
 }
 
+func (w nodeNetwork) PeerCount() int {
+	if w.PeersDigest() == nil {
+		return 0
+	}
+	return fleetNodes - 1
+}
+
 func (w nodeNetwork) ApplyEndpoints(e *warrenv1.Endpoints) {
 	if w.n.fleet != nil {
 		w.n.fleet.noteEndpoints(w.n.id, e)

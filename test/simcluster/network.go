@@ -165,6 +165,13 @@ func (n *network) PeersDigest() []byte {
 	return digest[:]
 }
 
+// PeerCount implements session.Network.
+func (n *network) PeerCount() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return len(n.peers)
+}
+
 // ApplyEndpoints implements session.Network.
 func (n *network) ApplyEndpoints(e *warrenv1.Endpoints) {
 	n.mu.Lock()

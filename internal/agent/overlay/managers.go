@@ -91,6 +91,13 @@ func (v *Overlay) PeersDigest() []byte {
 	return digest[:]
 }
 
+// PeerCount returns the number of known peers. After a start, these are the stored ones.
+func (v *Overlay) PeerCount() int {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return len(v.peers)
+}
+
 // ApplyEndpoints stores a message about the endpoints of services and tasks. The message contains
 // either changes or the complete list of endpoints. Run applies it later.
 func (v *Overlay) ApplyEndpoints(e *warrenv1.Endpoints) {

@@ -16,11 +16,20 @@ import (
 // clusters wait longer for a manager, and keep their connection if only the leader has changed.
 //
 // An agent recognizes a large cluster by its long heartbeat interval. It waits for one interval. A new
-// leader waits at least 2.5 intervals for the node, so no task moves meanwhile.
+// leader waits at least 2.5 intervals for the node, so no task moves meanwhile. An agent that has just
+// started knows no interval yet, and estimates it from the peers that it has stored.
+
+// intervalPerPeer is how much each node adds to the heartbeat interval, because managers accept 200
+// heartbeats in a second.
+const intervalPerPeer = time.Second / 200
 
 // patience returns how long a manager may take from the start of the connection to its welcome.
 func (c *client) patience() time.Duration {
-	return max(welcomeTimeout, time.Duration(c.lastInterval.Load()))
+	interval := time.Duration(c.lastInterval.Load())
+	if interval == 0 {
+		interval = time.Duration(c.Network.PeerCount()) * intervalPerPeer
+	}
+	return max(welcomeTimeout, interval)
 }
 
 // spare is a connection that stays open after its session has ended, for the next session.

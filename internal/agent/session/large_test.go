@@ -43,12 +43,21 @@ func TestConnectionIsKeptWhenLeaderOfLargeClusterChanges(t *testing.T) {
 	}
 }
 
-func TestPatienceGrowsWithHeartbeatInterval(t *testing.T) {
-	for interval, want := range map[time.Duration]time.Duration{0: welcomeTimeout, time.Second: welcomeTimeout, 25 * time.Second: 25 * time.Second} {
-		c := &client{}
-		c.lastInterval.Store(int64(interval))
-		if got := c.patience(); got != want {
-			t.Errorf("with the interval %v: got %v, want %v", interval, got, want)
+func TestPatienceGrowsWithCluster(t *testing.T) {
+	for _, c := range []struct {
+		interval time.Duration
+		peers    int
+		want     time.Duration
+	}{
+		{0, 0, welcomeTimeout},
+		{0, 5000, 25 * time.Second},
+		{time.Second, 5000, welcomeTimeout},
+		{25 * time.Second, 0, 25 * time.Second},
+	} {
+		agent := &client{Options: Options{Network: &fakeNetwork{peers: c.peers}}}
+		agent.lastInterval.Store(int64(c.interval))
+		if got := agent.patience(); got != c.want {
+			t.Errorf("with the interval %v and %d peers: got %v, want %v", c.interval, c.peers, got, c.want)
 		}
 	}
 }

@@ -15,6 +15,7 @@ type fakeNetwork struct {
 	changed, applied chan struct{}
 	watched          chan struct{}
 	heard            chan proto.Message
+	peers            int
 
 	mu        sync.Mutex
 	status    *warrenv1.OverlayStatus
@@ -34,6 +35,7 @@ func newFakeNetwork() *fakeNetwork {
 }
 
 func (n *fakeNetwork) PeersDigest() []byte                  { return []byte("known peers") }
+func (n *fakeNetwork) PeerCount() int                       { return n.peers }
 func (n *fakeNetwork) Configure(c *warrenv1.NetworkConfig)  { n.heard <- c }
 func (n *fakeNetwork) ApplyEndpoints(e *warrenv1.Endpoints) { n.heard <- e }
 func (n *fakeNetwork) Changed() <-chan struct{}             { return n.changed }

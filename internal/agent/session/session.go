@@ -94,6 +94,8 @@ type Network interface {
 	ApplyPeers(p *warrenv1.Peers, older bool)
 	// PeersDigest returns the digest of the known peers, or nil if a manager must send all of them.
 	PeersDigest() []byte
+	// PeerCount returns the number of known peers, also before the first session.
+	PeerCount() int
 	ApplyEndpoints(*warrenv1.Endpoints)
 	// SetConnected reports to the overlay whether a session is open.
 	SetConnected(connected bool)
