@@ -30,7 +30,12 @@ const (
 // measureFleet measures a manager with 5,000 nodes and 100,000 tasks. As in measureLoad, the nodes are
 // sessions of this process, with connections, certificates, heartbeats, reports and endpoints as real nodes
 // have them.
-func measureFleet(ctx context.Context, b *bench) (err error) {
+func measureFleet(ctx context.Context, b *bench) error {
+	return b.withFleet(ctx, func(ctx context.Context, f *fleet) error { return f.measure(ctx, b) })
+}
+
+// withFleet starts the manager of a fleet whose nodes have not joined yet, calls measure, and stops everything.
+func (b *bench) withFleet(ctx context.Context, measure func(context.Context, *fleet) error) (err error) {
 	const multiplier = "WARREN_MANAGER_RAFT_MULTIPLIER"
 	if err := os.Setenv(multiplier, "5"); err != nil { // as docs/planning.md recommends
 		return err
@@ -50,7 +55,10 @@ func measureFleet(ctx context.Context, b *bench) (err error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer f.sessions.Wait()
 	defer stop()
-	return f.measure(ctx, b)
+	if err = measure(ctx, f); err != nil && f.manager != nil {
+		return fmt.Errorf("%w\n%s", err, f.manager.output())
+	}
+	return err
 }
 
 func (f *fleet) measure(ctx context.Context, b *bench) error {
@@ -124,26 +132,35 @@ func (f *fleet) join(ctx context.Context) error {
 	group, joining := errgroup.WithContext(ctx)
 	group.SetLimit(fleetJoins)
 	for i := range fleetNodes {
-		group.Go(func() error {
-			n, err := f.cluster.join(joining, fmt.Sprintf("node-%04d", i))
-			if err != nil {
-				return err
+		group.Go(func() (err error) {
+			if f.all[i], err = f.joinNode(joining, i); err == nil {
+				f.attend(running, f.all[i])
 			}
-			key, err := wgtypes.GeneratePrivateKey()
-			if err != nil {
-				return err
-			}
-			n.overlay = &warrenv1.OverlayStatus{State: warrenv1.OverlayState_OVERLAY_STATE_UP, PublicKey: key.PublicKey().String(), ListenPort: 7421}
-			n.fleet, n.storesPeers = f, i < 2
-			f.all[i] = n
-			f.attend(running, n)
-			return nil
+			return err
 		})
 	}
 	if err := group.Wait(); err != nil {
 		return err
 	}
 	return f.awaitSessions(ctx)
+}
+
+// joinNode joins the node with this number. The node has no session yet.
+func (f *fleet) joinNode(ctx context.Context, i int) (*node, error) {
+	n, err := f.cluster.join(ctx, fmt.Sprintf("node-%04d", i))
+	if err != nil {
+		return nil, err
+	}
+	key, err := wgtypes.GeneratePrivateKey()
+	if err != nil {
+		return nil, err
+	}
+	n.overlay = &warrenv1.OverlayStatus{
+		State: warrenv1.OverlayState_OVERLAY_STATE_UP, PublicKey: key.PublicKey().String(), ListenPort: 7421, KeepsClients: true,
+	}
+	n.addresses = []string{fmt.Sprintf("198.19.%d.%d", i/250, 1+i%250)} // behind the gateway of the underlay
+	n.fleet, n.storesPeers = f, i < 2
+	return n, nil
 }
 
 // attend starts the agent of a node.

@@ -46,6 +46,7 @@ var benchmarks = []benchmark{
 	{"output", measureOutput},
 	{"load100k", measureLoad},
 	{"fleet", measureFleet},
+	{"tables", measureTables},
 	{"mesh", measureMesh},
 	{"dashboard", measureDashboard},
 	{"docker_api", measureDockerAPI},

@@ -83,19 +83,12 @@ func (c *cluster) askAllNodes(ctx context.Context, transport *http.Transport) er
 	group.SetLimit(meshCallers)
 	for _, n := range nodes.GetNodes() {
 		url := "http://" + net.JoinHostPort(n.GetNode().GetStatus().GetAddr(), strconv.Itoa(webPort))
-		group.Go(func() error {
-			return until(ctx, url+" answers", func() (bool, error) {
-				request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-				if err != nil {
-					return false, err
-				}
-				response, err := client.Do(request)
-				if err != nil {
-					return false, nil //nolint:nilerr // not yet
-				}
-				return response.StatusCode == http.StatusOK, response.Body.Close()
-			})
-		})
+		group.Go(func() error { return awaitAnswer(ctx, client, url) })
 	}
 	return group.Wait()
+}
+
+// awaitAnswer sends requests until one is answered with the status 200.
+func awaitAnswer(ctx context.Context, client *http.Client, url string) error {
+	return until(ctx, url+" answers", func() (bool, error) { return askOnce(ctx, client, url) == nil, nil })
 }

@@ -25,7 +25,8 @@ type node struct {
 	id, hostname string
 	credentials  *pki.Credentials
 	// overlay, if set, is the status of the node's overlay.
-	overlay *warrenv1.OverlayStatus
+	overlay   *warrenv1.OverlayStatus
+	addresses []string // of the machine
 	// fleet, if set, records what the node receives. It records peers only if storesPeers is set.
 	fleet       *fleet
 	storesPeers bool
@@ -100,7 +101,9 @@ func (n *node) ApplyDirectory(d *warrenv1.Directory, _ string) {
 
 // Collect implements session.Facts.
 func (n *node) Collect(context.Context) *warrenv1.NodeFacts {
-	return &warrenv1.NodeFacts{Hostname: n.hostname, Os: "linux", Arch: "amd64", Resources: &warrenv1.Resources{NanoCpus: 64e9, MemoryBytes: 1 << 38}}
+	return &warrenv1.NodeFacts{
+		Hostname: n.hostname, Os: "linux", Arch: "amd64", Addresses: n.addresses, Resources: &warrenv1.Resources{NanoCpus: 64e9, MemoryBytes: 1 << 38},
+	}
 }
 
 // Changed implements session.Facts.
