@@ -75,14 +75,21 @@ func (e *encodedPeers) remove(id string) {
 	delete(e.nodes, id)
 }
 
+// peerBuffers contains buffers for the encoded peers of one message.
+var peerBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
 // messages yields messages with the peers of a node that have changed. The argument n lists these peers.
+// Each message is valid only until the next one.
 func (e *encodedPeers) messages(now state.Snapshot, self *warrenv1.Node, n networkChanges) iter.Seq[*warrenv1.Peers] {
 	return func(yield func(*warrenv1.Peers) bool) {
-		piece, encoded, size, own := &warrenv1.Peers{Full: n.allPeers}, []byte(nil), 0, netconfig.BehindNAT(self)
+		encoded := peerBuffers.Get().(*bytes.Buffer) //nolint:forcetypeassert // from New
+		defer peerBuffers.Put(encoded)
+		encoded.Reset()
+		piece, size, own := &warrenv1.Peers{Full: n.allPeers}, 0, netconfig.BehindNAT(self)
 		finish := func() *warrenv1.Peers {
 			// The encoding of a message ends with the fields that the program does not know. So these
 			// peers are sent without being decoded first.
-			piece.ProtoReflect().SetUnknown(encoded)
+			piece.ProtoReflect().SetUnknown(encoded.Bytes())
 			return piece
 		}
 		for id, other := range selectObjects(n.allPeers, n.peers, now.Nodes(), now.Node) {
@@ -98,7 +105,7 @@ func (e *encodedPeers) messages(now state.Snapshot, self *warrenv1.Node, n netwo
 				piece.Peers = append(piece.Peers, p)
 				size += proto.Size(p)
 			case len(field) > 0:
-				encoded = append(encoded, field...)
+				encoded.Write(field)
 				size += len(field)
 			case !n.allPeers:
 				piece.Removed = append(piece.Removed, id)
@@ -109,7 +116,8 @@ func (e *encodedPeers) messages(now state.Snapshot, self *warrenv1.Node, n netwo
 				if !yield(finish()) {
 					return
 				}
-				piece, encoded, size = &warrenv1.Peers{}, nil, 0
+				encoded.Reset()
+				piece, size = &warrenv1.Peers{}, 0
 			}
 		}
 		yield(finish())
