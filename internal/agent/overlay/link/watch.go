@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -27,9 +29,9 @@ type linkState struct {
 }
 
 // Watch calls the function `changed` whenever the caller should call Up: once at the start, and
-// after each change of the bridge, the WireGuard device, their addresses, Warren's routes or IP
-// forwarding. Some of these calls are unnecessary, for example after changes by Up itself. If
-// something changes during a call, another call follows. Watch returns nil when ctx ends.
+// after each change of the bridge, the WireGuard device, their addresses, Warren's routes and routing
+// rules, or IP forwarding. Some of these calls are unnecessary, for example after changes by Up itself.
+// If something changes during a call, another call follows. Watch returns nil when ctx ends.
 func (w *Links) Watch(ctx context.Context, changed func()) error {
 	seen := map[string]linkState{}
 	relevant := func(header unix.NlMsghdr, data []byte) bool { return w.affectsUp(seen, header, data) }
@@ -42,8 +44,8 @@ func (w *Links) Watch(ctx context.Context, changed func()) error {
 		changed()
 	}
 	groups := []uint{
-		unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_NETCONF,
-		unix.RTNLGRP_IPV6_IFADDR, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV6_NETCONF,
+		unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV4_NETCONF,
+		unix.RTNLGRP_IPV6_IFADDR, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV6_RULE, unix.RTNLGRP_IPV6_NETCONF,
 	}
 	if err := w.watch(ctx, groups, start, relevant, changed); err != nil {
 		return fmt.Errorf("watch the machine's network links: %w", err)
@@ -142,9 +144,18 @@ func (w *Links) affectsUplinks(seen map[int]linkState, header unix.NlMsghdr, dat
 		r := nl.DeserializeRtMsg(data)
 		return r.Protocol != uint8(routeProtocol) && (r.Type == unix.RTN_UNICAST || r.Type == unix.RTN_UNREACHABLE) && r.Flags&unix.RTM_F_CLONED == 0
 	case unix.RTM_NEWRULE, unix.RTM_DELRULE:
-		return true
+		return !isOwnRule(data)
 	}
 	return false
+}
+
+// isOwnRule reports whether a netlink message is about one of Warren's routing rules. The header of
+// such a message, struct fib_rule_hdr, has the same size as that of a route.
+func isOwnRule(data []byte) bool {
+	attributes, err := nl.ParseRouteAttr(data[min(unix.SizeofRtMsg, len(data)):])
+	return err == nil && slices.ContainsFunc(attributes, func(a syscall.NetlinkRouteAttr) bool {
+		return a.Attr.Type == unix.FRA_PROTOCOL && len(a.Value) == 1 && a.Value[0] == uint8(routeProtocol)
+	})
 }
 
 // isOwn reports whether a link was created by Warren.
@@ -186,6 +197,10 @@ func (w *Links) affectsUp(seen map[string]linkState, header unix.NlMsghdr, data 
 		return ours(int(nl.DeserializeIfAddrmsg(data).Index))
 	case unix.RTM_DELROUTE:
 		return nl.DeserializeRtMsg(data).Protocol == uint8(routeProtocol)
+	case unix.RTM_DELRULE:
+		// When systemd-networkd starts or configures a link, it deletes the rules of other programs
+		// (ManageForeignRoutingPolicyRules in networkd.conf(5)).
+		return isOwnRule(data)
 	case unix.RTM_NEWNETCONF:
 		index, ok := netconfIndex(data)
 		return ok && (index == allLinks || ours(index))
