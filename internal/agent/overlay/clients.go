@@ -1,9 +1,11 @@
 package overlay
 
 import (
+	"context"
 	"net/netip"
 
 	"github.com/cuemby/warren/internal/agent/overlay/link"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -39,6 +41,15 @@ func (v *Overlay) clientPeers(up *network) []link.ClientPeer {
 		peers = append(peers, peer)
 	}
 	return peers
+}
+
+// setClientPeers applies clientPeers. If this fails, the node stops keeping the addresses of clients.
+func (v *Overlay) setClientPeers(ctx context.Context, up *network, layout link.Node) {
+	if err := v.links.SetClientPeers(ctx, layout, v.clientPeers(up)); err != nil && ctx.Err() == nil {
+		v.Logger.Warn("cannot keep the addresses of clients that connect to other nodes", "error", err)
+		up.clientError.CompareAndSwap(nil, new(texts.Shorten(err.Error(), maxClientError)+": correct this, and restart warren-agent"))
+		v.setClientProblem(up, "")
+	}
 }
 
 // setClientProblem stores why this node cannot exchange packets of clients with other nodes. The

@@ -27,7 +27,6 @@ import (
 	"github.com/cuemby/warren/internal/agent/overlay/watch"
 	"github.com/cuemby/warren/internal/agent/overlay/wireguard"
 	"github.com/cuemby/warren/internal/dualstack"
-	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -127,7 +126,6 @@ func (v *Overlay) bringUp(ctx context.Context, c *warrenv1.NetworkConfig) error 
 		v.notifyWaiting()
 	}
 	v.mu.Unlock()
-	signal(up.firewallDue) // the peers may have changed
 	v.updateStatus(func(s *warrenv1.OverlayStatus) {
 		s.State, s.Error = warrenv1.OverlayState_OVERLAY_STATE_UP, ""
 		s.Kind = warrenv1.WireGuardKind_WIRE_GUARD_KIND_USERSPACE
@@ -139,13 +137,37 @@ func (v *Overlay) bringUp(ctx context.Context, c *warrenv1.NetworkConfig) error 
 		s.KeepsClients = up.keepsClients.Load()
 		s.Ipv6, s.Ipv6Problem = up.ipv6Status(c, s.GetIpv6Unrestricted())
 	})
-	signal(up.pathsDue) // the peers or the MTU may have changed
-	up.watcher.Watch(v.nodesToWatch())
+	v.checkPeers(up)
 	if fresh {
 		v.Logger.Info("the overlay network is up", "subnet", layout.Subnet.String(), "wireguard", string(up.device.Kind()),
 			"port", up.device.Port(), "mtu", layout.MTU, "rules", string(up.rules.Backend()))
 	}
 	return nil
+}
+
+// changePeers applies changed peers to a network that is up. Unlike bringUp, it does not read all routes
+// of the machine, so endpoints need not wait long in a large cluster. It returns false if bringUp is
+// necessary nevertheless.
+func (v *Overlay) changePeers(ctx context.Context, up *network, c *warrenv1.NetworkConfig) bool {
+	if v.mtu() != up.mtu {
+		return false
+	}
+	layout := up.layout
+	layout.MTU = up.mtu
+	v.updateHostnames()
+	if err := up.device.Apply(ctx, v.deviceConfig(layout, v.key, c)); err != nil {
+		return false // bringUp tries again, and reports the error
+	}
+	v.setClientPeers(ctx, up, layout)
+	v.checkPeers(up)
+	return true
+}
+
+// checkPeers repeats the checks whose results depend on the peers or on the MTU.
+func (v *Overlay) checkPeers(up *network) {
+	signal(up.firewallDue)
+	signal(up.pathsDue)
+	up.watcher.Watch(v.nodesToWatch())
 }
 
 // plan returns this node's addresses in the network. It fails if the machine already uses addresses
@@ -182,6 +204,7 @@ func (v *Overlay) plan(c *warrenv1.NetworkConfig) (link.Node, error) {
 		}
 		return n, errors.New(strings.Join(texts, "; "))
 	}
+	v.uplinks = nil
 	n.MTU = v.mtu()
 	return n, nil
 }
@@ -189,9 +212,14 @@ func (v *Overlay) plan(c *warrenv1.NetworkConfig) (link.Node, error) {
 // mtu returns the MTU for tasks. The tasks' packets must fit through every uplink: the route to
 // each peer, the route to the manager, and the default route.
 func (v *Overlay) mtu() int {
-	smallest, ipv6 := 0, false
+	smallest, ipv6, known := 0, false, v.uplinks
+	v.uplinks = make(map[netip.Addr]int, len(known))
 	look := func(toward netip.Addr) {
-		if _, mtu, err := v.links.Uplink(toward); err == nil && (smallest == 0 || mtu < smallest) {
+		mtu, ok := known[toward]
+		if !ok {
+			_, mtu, _ = v.links.Uplink(toward) // 0 if there is no route
+		}
+		if v.uplinks[toward] = mtu; mtu > 0 && (smallest == 0 || mtu < smallest) {
 			smallest = mtu
 		}
 		ipv6 = ipv6 || toward.Unmap().Is6()
@@ -237,6 +265,7 @@ func (v *Overlay) checkUplinks() {
 	if up == nil {
 		return
 	}
+	v.uplinks = nil
 	mtu, now := v.mtu(), link.Node{Subnet: up.planned.Subnet}
 	if mtu != up.mtu {
 		v.Logger.Info("the MTU of the uplinks has changed", "old", up.mtu, "new", mtu)
@@ -321,20 +350,19 @@ func (v *Overlay) configure(ctx context.Context, up *network, layout link.Node, 
 			return err
 		}
 	}
-	wanted := wireguard.Config{PrivateKey: own.private, ListenPort: int(c.GetWireguardPort()), Peers: v.devicePeers(layout, own.private.PublicKey())}
-	if err := up.device.Apply(ctx, wanted); err != nil {
+	if err := up.device.Apply(ctx, v.deviceConfig(layout, own, c)); err != nil {
 		return err
 	}
 	if err := v.links.Up(ctx, layout); err != nil {
 		return err
 	}
-	if err := v.links.SetClientPeers(ctx, layout, v.clientPeers(up)); err != nil && ctx.Err() == nil {
-		v.Logger.Warn("cannot keep the addresses of clients that connect to other nodes", "error", err)
-		up.clientError.CompareAndSwap(nil, new(texts.Shorten(err.Error(), maxClientError)+": correct this, and restart warren-agent"))
-		v.setClientProblem(up, "")
-	}
+	v.setClientPeers(ctx, up, layout)
 	up.mtu = layout.MTU
 	return nil
+}
+
+func (v *Overlay) deviceConfig(layout link.Node, own key, c *warrenv1.NetworkConfig) wireguard.Config {
+	return wireguard.Config{PrivateKey: own.private, ListenPort: int(c.GetWireguardPort()), Peers: v.devicePeers(layout, own.private.PublicKey())}
 }
 
 // updateHostnames stores the hostnames of all nodes, including this one, in the catalog.

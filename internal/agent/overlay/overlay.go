@@ -112,7 +112,8 @@ type Overlay struct {
 	// Only Run uses the fields below.
 	running   sync.WaitGroup
 	key       key
-	warnedMTU int // the uplink's MTU for which a warning was logged
+	uplinks   map[netip.Addr]int // the MTUs of the routes to other machines; nil if they may have changed
+	warnedMTU int                // the uplink's MTU for which a warning was logged
 }
 
 // Open reads the recorded network. It does not change the machine; Run does.

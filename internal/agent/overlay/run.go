@@ -153,13 +153,19 @@ func (v *Overlay) reconcile(ctx context.Context) (err error) {
 	if err := v.reconcileRules(ctx, now.ports); err != nil {
 		return err
 	}
-	if net != nil && !net.lost() && !now.config && !now.peers && !now.links && !v.keyExpired(config) {
+	intact := net != nil && !net.lost() && !now.config && !now.links && !v.keyExpired(config)
+	if intact && !now.peers {
 		return nil
 	}
-	if err := v.bringUp(ctx, config); err != nil {
-		v.reportFailure(ctx, err)
-		v.acknowledgeWithoutNetwork()
-		return err
+	if !intact || !v.changePeers(ctx, net, config) {
+		if err := v.bringUp(ctx, config); err != nil {
+			v.reportFailure(ctx, err)
+			v.acknowledgeWithoutNetwork()
+			v.mu.Lock()
+			v.due.links = true // only bringUp can end the failure
+			v.mu.Unlock()
+			return err
+		}
 	}
 	if now.config || now.peers {
 		v.recordConfig()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -66,30 +67,61 @@ type ClientPeer struct {
 
 // SetClientPeers sets the nodes with which this node exchanges packets of clients outside the cluster. The
 // other nodes must do the same. The parameter n must be the configuration that Up has applied. Call
-// SetClientPeers after each call of Up.
+// SetClientPeers after each call of Up: it then repairs all routes and rules for these nodes. Later calls
+// are much faster if they only add nodes.
 func (w *Links) SetClientPeers(ctx context.Context, n Node, peers []ClientPeer) error {
 	if err := errors.Join(ctx.Err(), n.check()); err != nil {
 		return err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.clientPeers = map[netip.Prefix][]netip.Prefix{}
+	all, added := clientNodes{}, clientNodes{}
 	for _, p := range peers {
-		if p.Subnet != n.Subnet {
-			w.clientPeers[p.Subnet] = p.Addresses
+		if p.Subnet == n.Subnet {
+			continue
+		}
+		all[p.Subnet] = p.Addresses
+		if before, known := w.clientPeers[p.Subnet]; !known || !slices.Equal(before, p.Addresses) {
+			added[p.Subnet] = p.Addresses
 		}
 	}
-	err := w.reconcileClients(n)
-	if err != nil {
+	change := clientChange{nodes: all}
+	if w.clientsChecked && len(w.clientPeers) > 0 && len(w.clientPeers)+len(added) == len(all) {
+		change = clientChange{nodes: added, adds: true}
+	}
+	err := w.reconcileClients(n, change)
+	if w.clientPeers, w.clientsChecked = all, true; err != nil {
 		w.clientPeers = nil
 	}
 	return err
 }
 
-// reconcileClients creates the link for frames, with the routes and rules for all nodes of
-// SetClientPeers. Without such nodes, it removes them.
-func (w *Links) reconcileClients(n Node) error {
-	if len(w.clientPeers) == 0 {
+// clientNodes contains ClientPeer.Addresses by the subnets of nodes.
+type clientNodes map[netip.Prefix][]netip.Prefix
+
+// clientChange lists the nodes for which routes and rules must exist.
+type clientChange struct {
+	nodes clientNodes
+	// adds is set if those of all other nodes stay. The kernel's tables are then not read, which takes a
+	// second with 5,000 nodes.
+	adds bool
+}
+
+// existing returns the entries of one of the kernel's tables, or none if the change only adds entries.
+func existing[T any](c clientChange, list func() ([]T, error)) ([]T, error) {
+	if c.adds {
+		return nil, nil
+	}
+	return retryDump(list)
+}
+
+// reconcileClients creates the link for frames, with the routes and rules for the nodes. If no nodes
+// remain, it removes the link.
+func (w *Links) reconcileClients(n Node, c clientChange) error {
+	switch {
+	case len(c.nodes) == 0 && c.adds:
+		return nil
+	case len(c.nodes) == 0:
 		return w.removeClients()
 	}
 	bridge, err := w.kernel.LinkByName(w.Bridge)
@@ -108,13 +140,13 @@ func (w *Links) reconcileClients(n Node) error {
 		return fmt.Errorf("configure link %s: %w", w.Clients, err)
 	}
 	for _, f := range n.families() {
-		if err := w.reconcileNeighbours(f, frames); err != nil {
+		if err := w.reconcileNeighbours(f, c, frames); err != nil {
 			return err
 		}
-		if err := w.reconcileClientRoutes(n, f, frames.Attrs().Index, device.Attrs().Index, bridge.Attrs().Index); err != nil {
+		if err := w.reconcileClientRoutes(n, f, c, frames.Attrs().Index, device.Attrs().Index, bridge.Attrs().Index); err != nil {
 			return err
 		}
-		if err := w.reconcileRules(f.number, w.clientRules(n, f)); err != nil {
+		if err := w.reconcileRules(f.number, c, clientRules(n, f, c.nodes)); err != nil {
 			return err
 		}
 	}
@@ -189,15 +221,15 @@ func (f family) clientGateway(node netip.Addr) netip.Addr {
 
 // reconcileNeighbours stores the hardware addresses of the other nodes. They are known, so the link
 // needs no ARP.
-func (w *Links) reconcileNeighbours(f family, frames netlink.Link) error {
-	known, err := retryDump(func() ([]netlink.Neigh, error) {
+func (w *Links) reconcileNeighbours(f family, c clientChange, frames netlink.Link) error {
+	known, err := existing(c, func() ([]netlink.Neigh, error) {
 		return w.kernel.NeighList(frames.Attrs().Index, f.number)
 	})
 	if err != nil {
 		return fmt.Errorf("list the neighbours of %s: %w", w.Clients, err)
 	}
 	wanted := map[netip.Addr]net.HardwareAddr{}
-	for subnet := range w.clientPeers {
+	for subnet := range c.nodes {
 		node := subnet.Addr().Next()
 		wanted[f.clientGateway(node)] = clientMAC(node)
 	}
@@ -234,11 +266,11 @@ type clientRoute struct {
 
 // reconcileClientRoutes adds and deletes routes in the tables of other nodes. The parameters are the
 // indexes of the links.
-func (w *Links) reconcileClientRoutes(n Node, f family, frames, device, bridge int) error {
+func (w *Links) reconcileClientRoutes(n Node, f family, c clientChange, frames, device, bridge int) error {
 	wanted := map[clientRoute]netip.Addr{ // the node to which the route leads
 		{int(traffic.ClientAnswer), frames, f.prefix(n.NodeRange), 0}: {},
 	}
-	for subnet := range w.clientPeers {
+	for subnet := range c.nodes {
 		table, gateway := int(n.clientMark(subnet.Addr())), subnet.Addr().Next()
 		if f == ipv4Only {
 			// The frames have the mark of the packets in them, so the kernel looks up their route here too.
@@ -251,7 +283,7 @@ func (w *Links) reconcileClientRoutes(n Node, f family, frames, device, bridge i
 		}
 		wanted[clientRoute{table, frames, netip.Prefix{}, mtu}] = gateway
 	}
-	there, err := w.clientRoutes(f.number)
+	there, err := w.clientRoutes(f.number, c)
 	if err != nil {
 		return err
 	}
@@ -288,8 +320,8 @@ func (w *Links) reconcileClientRoutes(n Node, f family, frames, device, bridge i
 }
 
 // clientRoutes returns all routes of Warren outside the main table.
-func (w *Links) clientRoutes(family int) ([]netlink.Route, error) {
-	routes, err := retryDump(func() ([]netlink.Route, error) {
+func (w *Links) clientRoutes(family int, c clientChange) ([]netlink.Route, error) {
+	routes, err := existing(c, func() ([]netlink.Route, error) {
 		return w.kernel.RouteListFiltered(family, &netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 	})
 	if err != nil {
@@ -313,7 +345,7 @@ type clientRule struct {
 	invert, nop           bool
 }
 
-func (w *Links) clientRules(n Node, f family) map[clientRule]bool {
+func clientRules(n Node, f family, nodes clientNodes) map[clientRule]bool {
 	rules := map[clientRule]bool{
 		{priority: clientsRule, next: endRule, mark: traffic.ClientMark, mask: traffic.ClientMarkMask, invert: true}: true,
 		{priority: endRule, nop: true}: true,
@@ -321,7 +353,7 @@ func (w *Links) clientRules(n Node, f family) map[clientRule]bool {
 	}
 	lowest := uint32(1) << (32 - n.Subnet.Bits()) // the last bit of a subnet's number
 	groupBits := (clientGroups - 1) * lowest
-	for subnet, own := range w.clientPeers {
+	for subnet, own := range nodes {
 		mark := n.clientMark(subnet.Addr())
 		group := mark & groupBits
 		first := groupsRule + 2*int(group/lowest)
@@ -338,8 +370,8 @@ func (w *Links) clientRules(n Node, f family) map[clientRule]bool {
 }
 
 // reconcileRules adds and deletes Warren's routing rules until they match.
-func (w *Links) reconcileRules(family int, wanted map[clientRule]bool) error {
-	there, err := retryDump(func() ([]netlink.Rule, error) { return w.kernel.RuleList(family) })
+func (w *Links) reconcileRules(family int, c clientChange, wanted map[clientRule]bool) error {
+	there, err := existing(c, func() ([]netlink.Rule, error) { return w.kernel.RuleList(family) })
 	if err != nil {
 		return fmt.Errorf("list the routing rules: %w", err)
 	}
@@ -395,10 +427,10 @@ func (r clientRule) rule(family int) *netlink.Rule {
 // removeClients removes everything that reconcileClients has created.
 func (w *Links) removeClients() error {
 	for _, family := range w.kernelFamilies() {
-		if err := w.reconcileRules(family, map[clientRule]bool{}); err != nil {
+		if err := w.reconcileRules(family, clientChange{}, nil); err != nil {
 			return err
 		}
-		routes, err := w.clientRoutes(family)
+		routes, err := w.clientRoutes(family, clientChange{})
 		if err != nil {
 			return err
 		}

@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -88,6 +90,58 @@ func testPacketsOfClients(t *testing.T, ipv6 bool) {
 	h.must(h.links.SetClientPeers(t.Context(), h.node, nil))
 	if changes := diff(before, h.routing()); changes != "" {
 		t.Errorf("left behind without peers:\n%s", changes)
+	}
+}
+
+// sortedRouting is like routing, but ignores the order of rules with the same priority.
+func (h *host) sortedRouting() string {
+	return strings.Join(slices.Sorted(strings.Lines(h.routing())), "")
+}
+
+func TestChangedClientPeersGiveSameRoutingAsCompleteList(t *testing.T) {
+	t.Parallel()
+	h := newHost(t, 3)
+	h.node.IPv6 = ipv6Range
+	join(h, newHost(t, 4))
+	h.up()
+	all := clientPeers(40)
+	moved := slices.Clone(all)
+	moved[7].Addresses = []netip.Prefix{netip.MustParsePrefix("203.0.113.7/32")}
+	for i, peers := range [][]ClientPeer{all[:10], all[:11], all[:11], all[:30], all[5:35], all, moved, nil, all[:6]} {
+		h.must(h.links.SetClientPeers(t.Context(), h.node, peers))
+		if len(peers) > 5 {
+			h.must(h.links.SetPathMTU(t.Context(), peers[5].Subnet, 1350+i))
+		}
+		changed := h.sortedRouting()
+		h.up()
+		h.must(h.links.SetClientPeers(t.Context(), h.node, peers))
+		if changes := diff(changed, h.sortedRouting()); changes != "" {
+			t.Errorf("step %d needed a repair:\n%s", i, changes)
+		}
+	}
+}
+
+func TestDeletedRoutingRuleRepaired(t *testing.T) {
+	t.Parallel()
+	h := newHost(t, 3)
+	join(h, newHost(t, 4))
+	h.up()
+	h.must(h.links.SetClientPeers(t.Context(), h.node, clientPeers(10)))
+	before, notified := h.sortedRouting(), make(chan struct{}, 100)
+	var watching sync.WaitGroup
+	t.Cleanup(watching.Wait)
+	watching.Go(func() {
+		if err := h.links.Watch(t.Context(), func() { notified <- struct{}{} }); err != nil {
+			t.Error(err)
+		}
+	})
+	waitChange(t, notified) // the first call, at the start
+	h.sh(fmt.Sprintf("ip rule del priority %d", clientsRule+1))
+	waitChange(t, notified)
+	h.up()
+	h.must(h.links.SetClientPeers(t.Context(), h.node, clientPeers(10)))
+	if changes := diff(before, h.sortedRouting()); changes != "" {
+		t.Errorf("not repaired:\n%s", changes)
 	}
 }
 

@@ -87,8 +87,10 @@ type Links struct {
 	paths map[netip.Prefix]int // MTUs that are smaller than the node's, by the subnet of the other node
 	// clientPeers contains the addresses of the nodes from SetClientPeers, by their subnets. It is nil
 	// before the first call.
-	clientPeers map[netip.Prefix][]netip.Prefix
-	tasks       taskLocks
+	clientPeers clientNodes
+	// clientsChecked is set if SetClientPeers was called after the last call of Up.
+	clientsChecked bool
+	tasks          taskLocks
 
 	removals removals
 }

@@ -29,6 +29,7 @@ func (w *Links) Up(ctx context.Context, n Node) error {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.clientsChecked = false
 	if err := w.up(n); err != nil {
 		return err
 	}
@@ -57,10 +58,11 @@ func (w *Links) SetPathMTU(ctx context.Context, subnet netip.Prefix, mtu int) er
 	if w.paths[subnet] = mtu; mtu == 0 {
 		delete(w.paths, subnet)
 	}
-	if err := w.up(*w.node); err != nil || len(w.clientPeers) == 0 {
+	addresses, isPeer := w.clientPeers[subnet]
+	if err := w.up(*w.node); err != nil || !isPeer {
 		return err
 	}
-	return w.reconcileClients(*w.node)
+	return w.reconcileClients(*w.node, clientChange{nodes: clientNodes{subnet: addresses}, adds: true})
 }
 
 func (w *Links) up(n Node) error {
