@@ -116,7 +116,7 @@ func (f *fleet) serveThrough(ctx context.Context, h *host, entrance string, port
 	s := served(fmt.Sprintf("web-%d", port), h.image)
 	s.GetReplicated().Replicas, s.Endpoint.Ports[0].Published = 1, uint32(port)
 	s.Placement.Constraints = []string{"node.hostname == " + f.agents[0].name}
-	client := &http.Client{Transport: h.underlay.transport(), Timeout: answerAtMost}
+	client := &http.Client{Transport: h.underlay.transport(), Timeout: 100 * time.Millisecond} // TCP would repeat a lost request only after 1 s
 	defer client.CloseIdleConnections()
 	begin := time.Now()
 	if err := f.create(ctx, s); err != nil {
