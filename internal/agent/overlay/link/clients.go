@@ -86,7 +86,8 @@ func (w *Links) SetClientPeers(ctx context.Context, n Node, peers []ClientPeer) 
 		}
 	}
 	change := clientChange{nodes: all}
-	if w.clientsChecked && len(w.clientPeers) > 0 && len(w.clientPeers)+len(added) == len(all) {
+	onlyNew := len(w.clientPeers)+len(added) == len(all) // no known node was changed or removed
+	if w.clientsChecked && len(w.clientPeers) > 0 && onlyNew {
 		change = clientChange{nodes: added, adds: true}
 	}
 	err := w.reconcileClients(n, change)
@@ -102,8 +103,8 @@ type clientNodes map[netip.Prefix][]netip.Prefix
 // clientChange lists the nodes for which routes and rules must exist.
 type clientChange struct {
 	nodes clientNodes
-	// adds is set if those of all other nodes stay. The kernel's tables are then not read, which takes a
-	// second with 5,000 nodes.
+	// adds is set if nothing must be removed. The kernel's tables are then not read, because reading them
+	// is slow in a large cluster.
 	adds bool
 }
 

@@ -93,9 +93,11 @@ func testPacketsOfClients(t *testing.T, ipv6 bool) {
 	}
 }
 
-// sortedRouting is like routing, but ignores the order of rules with the same priority.
+// sortedRouting is like routing, but ignores the order of rules with the same priority. It omits the
+// link, whose index changes if the link is created again.
 func (h *host) sortedRouting() string {
-	return strings.Join(slices.Sorted(strings.Lines(h.routing())), "")
+	lines := slices.Sorted(strings.Lines(h.routing()))
+	return strings.Join(slices.DeleteFunc(lines, func(line string) bool { return strings.Contains(line, "link/ether") }), "")
 }
 
 func TestChangedClientPeersGiveSameRoutingAsCompleteList(t *testing.T) {
@@ -116,13 +118,26 @@ func TestChangedClientPeersGiveSameRoutingAsCompleteList(t *testing.T) {
 		h.up()
 		h.must(h.links.SetClientPeers(t.Context(), h.node, peers))
 		if changes := diff(changed, h.sortedRouting()); changes != "" {
-			t.Errorf("step %d needed a repair:\n%s", i, changes)
+			t.Errorf("step %d: the result differs from that of a complete list:\n%s", i, changes)
 		}
 	}
 }
 
-func TestDeletedRoutingRuleRepaired(t *testing.T) {
+func TestDamagedRoutingOfClientsRepaired(t *testing.T) {
 	t.Parallel()
+	for name, damage := range map[string]string{
+		"rule deleted": fmt.Sprintf("ip rule del priority %d", clientsRule+1),
+		"link deleted": "ip link del warren-clients",
+		"link down":    "ip link set warren-clients down",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			testRepairForClients(t, damage)
+		})
+	}
+}
+
+func testRepairForClients(t *testing.T, damage string) {
 	h := newHost(t, 3)
 	join(h, newHost(t, 4))
 	h.up()
@@ -136,7 +151,7 @@ func TestDeletedRoutingRuleRepaired(t *testing.T) {
 		}
 	})
 	waitChange(t, notified) // the first call, at the start
-	h.sh(fmt.Sprintf("ip rule del priority %d", clientsRule+1))
+	h.sh(damage)
 	waitChange(t, notified)
 	h.up()
 	h.must(h.links.SetClientPeers(t.Context(), h.node, clientPeers(10)))

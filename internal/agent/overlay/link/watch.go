@@ -29,14 +29,14 @@ type linkState struct {
 }
 
 // Watch calls the function `changed` whenever the caller should call Up: once at the start, and
-// after each change of the bridge, the WireGuard device, their addresses, Warren's routes and routing
-// rules, or IP forwarding. Some of these calls are unnecessary, for example after changes by Up itself.
-// If something changes during a call, another call follows. Watch returns nil when ctx ends.
+// after each change of the node's links, their addresses, Warren's routes and routing rules, or IP
+// forwarding. Some of these calls are unnecessary, for example after changes by Up itself. If
+// something changes during a call, another call follows. Watch returns nil when ctx ends.
 func (w *Links) Watch(ctx context.Context, changed func()) error {
 	seen := map[string]linkState{}
 	relevant := func(header unix.NlMsghdr, data []byte) bool { return w.affectsUp(seen, header, data) }
 	start := func() {
-		for _, name := range []string{w.Bridge, w.Device} {
+		for _, name := range []string{w.Bridge, w.Device, w.Clients} {
 			if l, err := w.kernel.LinkByName(name); err == nil {
 				seen[name] = stateOfOwn(l.Attrs())
 			}
@@ -181,7 +181,7 @@ func (w *Links) affectsUp(seen map[string]linkState, header unix.NlMsghdr, data 
 			return true
 		}
 		attrs := l.Attrs()
-		if header.Type == unix.RTM_NEWLINK && (attrs.Name == w.Bridge || attrs.Name == w.Device) {
+		if header.Type == unix.RTM_NEWLINK && (attrs.Name == w.Bridge || attrs.Name == w.Device || attrs.Name == w.Clients) {
 			before, now := seen[attrs.Name], stateOfOwn(attrs)
 			seen[attrs.Name] = now
 			return before != now
