@@ -18,7 +18,7 @@ import (
 // The simulated nodes answer no packets, so the agents also repeat their handshakes with all of them.
 func measureTables(ctx context.Context, b *bench) error {
 	const limit = "WARREN_WIREGUARD_MEMORY_LIMIT"
-	if err := os.Setenv(limit, "2g"); err != nil { // if the kernel has no WireGuard: see docs/planning.md
+	if err := os.Setenv(limit, "2g"); err != nil { // WireGuard as a program needs more than its default limit
 		return err
 	}
 	defer os.Unsetenv(limit)

@@ -44,7 +44,7 @@ type Cluster struct {
 type clusterSettings struct {
 	Name              *string           `help:"Name of the cluster." placeholder:"NAME"`
 	HeartbeatInterval *time.Duration    `help:"Interval between an agent's heartbeats (default 1s)." placeholder:"DURATION"`
-	NodeGrace         *time.Duration    `help:"Time without a heartbeat after which a node is down and its tasks are replaced. 0 (default): 1.3s if its machine does not answer other nodes either, 15s if it does, and 3.5s if this is not known. The last two are at least 3.5s for every 200 nodes." placeholder:"DURATION"`
+	NodeGrace         *time.Duration    `help:"Time without a heartbeat after which a node is down and its tasks are replaced. 0 (default): 1.3s if its machine does not answer other nodes either, 15s if it does, and 3.5s if this is not known. In large clusters, the 15s and the 3.5s grow to 3.5s for every 200 nodes." placeholder:"DURATION"`
 	RestartGrace      *time.Duration    `help:"Like --node-grace, but for a node whose agent was stopped on purpose (default 60s)." placeholder:"DURATION"`
 	CertificateLife   *time.Duration    `help:"Lifetime of members' certificates; they are renewed after 50 % to 80 % of it (default 720h)." placeholder:"DURATION"`
 	KeyLife           *time.Duration    `help:"Time after which nodes replace their WireGuard keys (default 720h)." placeholder:"DURATION"`

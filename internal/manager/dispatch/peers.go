@@ -79,7 +79,7 @@ func (e *encodedPeers) remove(id string) {
 var peerBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 // messages yields messages with the peers of a node that have changed. The argument n lists these peers.
-// Each message is valid only until the next one.
+// The messages share a buffer, so the caller must send each of them before it takes the next one.
 func (e *encodedPeers) messages(now state.Snapshot, self *warrenv1.Node, n networkChanges) iter.Seq[*warrenv1.Peers] {
 	return func(yield func(*warrenv1.Peers) bool) {
 		encoded := peerBuffers.Get().(*bytes.Buffer) //nolint:forcetypeassert // from New

@@ -254,7 +254,7 @@ type ClusterSpec struct {
 	HeartbeatInterval *durationpb.Duration `protobuf:"bytes,2,opt,name=heartbeat_interval,json=heartbeatInterval,proto3" json:"heartbeat_interval,omitempty"`
 	// How long a node may be silent before its tasks are replaced on other nodes. Unset: 3.5 s, or
 	// about 1.3 s if the nodes that watch this node confirm that it does not answer, or 15 s if they still
-	// receive answers. The 3.5 s and the 15 s are at least 3.5 s for every 200 nodes.
+	// receive answers. In large clusters, the 3.5 s and the 15 s grow to 3.5 s for every 200 nodes.
 	NodeGrace *durationpb.Duration `protobuf:"bytes,3,opt,name=node_grace,json=nodeGrace,proto3" json:"node_grace,omitempty"`
 	// How long a node may be away after its agent announced a stop (a restart or an upgrade) before
 	// its tasks are replaced on other nodes. Default: 60 s.

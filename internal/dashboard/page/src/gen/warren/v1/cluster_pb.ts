@@ -145,7 +145,7 @@ export type ClusterSpec = Message<"warren.v1.ClusterSpec"> & {
   /**
    * How long a node may be silent before its tasks are replaced on other nodes. Unset: 3.5 s, or
    * about 1.3 s if the nodes that watch this node confirm that it does not answer, or 15 s if they still
-   * receive answers. The 3.5 s and the 15 s are at least 3.5 s for every 200 nodes.
+   * receive answers. In large clusters, the 3.5 s and the 15 s grow to 3.5 s for every 200 nodes.
    *
    * @generated from field: google.protobuf.Duration node_grace = 3;
    */
