@@ -15,15 +15,7 @@ export GOFLAGS     += -trimpath -buildvcs=false -gcflags=all=-dwarf=false
 # With GOGC=400, the compiler collects less garbage, which saves 5 % of its time.
 COMPILE            := GOGC=400 flock . go build
 
-# The same commit and Go give the same binaries: the only date in them is the commit's, and its name
-# is as long in each clone.
-VERSION  := $(shell git describe --tags --always --abbrev=12 --dirty --match 'v[0-9]*' 2>/dev/null || echo unknown)
-COMMIT   := $(shell git rev-parse HEAD 2>/dev/null || echo unknown)
-DATE     := $(shell git log -1 --format=%cI 2>/dev/null || echo unknown)
-IDENTITY := github.com/cuemby/warren/internal/version
-LDFLAGS  := -s -w -X $(IDENTITY).Version=$(VERSION) -X $(IDENTITY).Commit=$(COMMIT) -X $(IDENTITY).Date=$(DATE)
-# Packages that are made where there is no git are of that time.
-COMMIT_TIME = $(if $(filter unknown,$(DATE)),@0,$(DATE))
+include packaging/version.mk
 
 PROGRAMS := warren-manager warren-agent warrenctl warren-ingress
 ARCHES   := amd64 arm64
@@ -42,7 +34,7 @@ RUN = .
 SEED = 1
 
 # Every target is a command, except the files in bin/.
-.PHONY: $(shell sed -n 's/^\([a-z0-9 -]*\):.*/\1/p' Makefile)
+.PHONY: $(shell sed -n 's/^\([a-z0-9 -]*\):.*/\1/p' Makefile packaging/packages.mk)
 
 ##@ Everyday
 
@@ -139,43 +131,7 @@ lint: bin/buf bin/golangci-lint $(PAGE)/node_modules ## Check format, style, the
 	@echo "dashboard";       cd $(PAGE) && $(BACKGROUND) npm run --silent check
 	@echo "generated code";  ./tools/stale.sh
 
-##@ Packages
-
-packages: build bin/nfpm ## Make .deb and .rpm packages for amd64 and arm64 in dist/ (ARCHES="amd64")
-	@rm -rf dist/*.deb dist/*.rpm
-	@$(foreach arch,$(ARCHES),$(call build-packages,$(arch),dist);)
-	@cd dist && sha256sum *.deb *.rpm >SHA256SUMS
-	@ls -sh1 dist/*.deb dist/*.rpm
-
-apt-repo: ## Make a signed apt repository of dist/ in dist/apt (KEY=id of your gpg key)
-	@./packaging/apt-repo.sh dist dist/apt $(KEY)
-
-# What tests install: of the host's architecture alone, and packed quickly.
-host-packages test-packages: export COMPRESSION := gzip:1
-host-packages: setup build bin/nfpm
-	@$(call build-packages,$(HOST),build/packages)
-	@rm -rf build/apt && ./packaging/apt-repo.sh build/packages build/apt >/dev/null 2>&1
-
-# And, to upgrade to, the same as a later release, which knows one more format of what daemons keep
-# and has a line more in their configuration files. And, to upgrade from, the released packages.
-FORMATS := github.com/cuemby/warren/internal/dataformat
-test-packages: host-packages
-	@$(call compile-programs,$(HOST),build/next/,-X $(IDENTITY).Version=v999.0.0 -X $(FORMATS).manager=4 -X $(FORMATS).agent=2)
-	@rm -rf build/next/documents && cp -r build/documents build/next/documents
-	@for daemon in manager agent ingress; do echo '# The later release says more.' >>build/next/documents/$$daemon.yaml; done
-	@echo 4 >build/next/documents/manager.format && echo 2 >build/next/documents/agent.format
-	@NFPM=bin/nfpm VERSION=v999.0.0 COMMIT_TIME='$(COMMIT_TIME)' ./packaging/build.sh $(HOST) build/next build/next/documents build/next
-	@cp build/packages/*.deb build/next
-	@rm -rf build/apt-next && ./packaging/apt-repo.sh build/next build/apt-next >/dev/null 2>&1
-	@released=$$(./test/released/packages.sh 80cac161) && ln -sfn "$$released" build/released
-	@rm -rf build/apt-released && ./packaging/apt-repo.sh build/released build/apt-released >/dev/null 2>&1
-
-packages-lint: host-packages ## Have lintian, rpmlint and systemd-analyze judge packages and units, and make them again, to the byte
-	@$(BACKGROUND) ./packaging/lint.sh build/packages
-	@VERSION='$(VERSION)' COMMIT='$(COMMIT)' DATE='$(DATE)' $(BACKGROUND) ./packaging/rebuild.sh host-packages build/packages
-dist-lint: setup ## Have the packages in dist/, for all architectures, judged likewise
-	@./packaging/lint.sh dist
-	@VERSION='$(VERSION)' COMMIT='$(COMMIT)' DATE='$(DATE)' ./packaging/rebuild.sh packages dist
+include packaging/packages.mk
 
 ##@ Code
 
@@ -197,14 +153,6 @@ timed = began=$$SECONDS; $(2); printf '%-18s %3d s\n' '$(1)' $$((SECONDS - began
 
 # All programs: architecture, folder, more flags of the linker.
 compile-programs = GOARCH=$(1) $(COMPILE) -ldflags '$(LDFLAGS) $(3)' -o $(2) $(PROGRAMS:%=./cmd/%)
-
-# The programs for another architecture, what they say of themselves (which is the same on all), and
-# packages of both: architecture, folder.
-define build-packages
-	$(if $(filter $(HOST),$(1)),mkdir -p build && ln -sfn ../bin build/bin-$(1),$(call compile-programs,$(1),build/bin-$(1)/)); \
-	for program in $(PROGRAMS); do go run -tags documents ./cmd/$$program build/documents; done; \
-	NFPM=bin/nfpm VERSION='$(VERSION)' COMMIT_TIME='$(COMMIT_TIME)' ./packaging/build.sh $(1) build/bin-$(1) build/documents $(2)
-endef
 
 bin/buf:           package := github.com/bufbuild/buf/cmd/buf
 bin/golangci-lint: package := github.com/golangci/golangci-lint/v2/cmd/golangci-lint
