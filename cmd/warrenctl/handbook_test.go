@@ -296,7 +296,7 @@ var figures = []struct{ page, says, file, code string }{
 	{"warrenctl", "| after two minutes |", "internal/ctl/progress/ports.go", "openTime = 2 * time.Minute"},
 	{"web", "requests wait for up to 5 seconds", "internal/ingress/proxy/balancer.go", "taskWait = 5 * time.Second"},
 	{"web", "A client that pauses for a minute", "internal/ingress/proxy/body.go", "PauseTimeout = time.Minute"},
-	{"web", "A service can have 256 routes", "proto/warren/v1/service.proto", "Route routes = 16 [(buf.validate.field).repeated.max_items = 256]"},
+	{"web", "A service can have at most 256 routes", "proto/warren/v1/service.proto", "Route routes = 16 [(buf.validate.field).repeated.max_items = 256]"},
 	{"web", "longer than another 3 seconds", "internal/ingress/server.go", "http3Farewell = 3 * time.Second"},
 	{"web", "waits up to 2 minutes until the name servers", "internal/ingress/certificates/dnshook.go", "visibleTimeout = 2 * time.Minute"},
 }
