@@ -1,5 +1,6 @@
-// Package released holds data that the released commits 9caa48d and 80cac161 wrote. Tests of several
-// packages open this data, because every later release must be able to open what users have stored.
+// Package released holds data that the releases 0.1.0 (commit 9caa48d), 0.2.0 (80cac161) and 0.3.0
+// (b817fa5b) wrote. Tests of several packages open this data, because every later release must be
+// able to open what users have stored.
 //
 // The data comes from clusters of one manager and three nodes. These clusters no longer exist, so
 // their keys and certificates protect nothing. Most certificates expire 30 days after the data was

@@ -34,10 +34,11 @@ type Release struct {
 	Services, Tasks int
 }
 
-// The released versions.
+// The releases 0.1.0, 0.2.0 and 0.3.0.
 var (
 	First  = Release{"first", time.Date(2026, 12, 19, 5, 0, 0, 0, time.UTC), "uxsbcn2q327ljufx", "ge3xfijapm3hi3je", 7, 26}
 	Second = Release{"second", time.Date(2026, 12, 22, 1, 0, 0, 0, time.UTC), "ynzz6f7v4gr75kep", "rfomj3r3av3u4bfm", 8, 18}
+	Third  = Release{"third", time.Date(2026, 12, 26, 8, 0, 0, 0, time.UTC), "umljmfptxwef5scl", "wbidmd6fg5yy7vc4", 9, 19}
 )
 
 // ManagerAddr is the address of the manager in all releases' data.
@@ -46,7 +47,7 @@ const ManagerAddr = "10.77.0.11:7420"
 // ForEach runs a test with the data of each released version.
 func ForEach(t *testing.T, test func(*testing.T, Release)) {
 	t.Helper()
-	for _, r := range []Release{First, Second} {
+	for _, r := range []Release{First, Second, Third} {
 		t.Run(r.Name, func(t *testing.T) { test(t, r) })
 	}
 }
@@ -88,6 +89,9 @@ func (r Release) Objects(t testing.TB) []Object {
 	)
 	if r == First {
 		return append(objects, printed[*warrenv1.Revision](t, r, "service-history-shop.json", "revision")...)
+	}
+	if r == Third {
+		objects = append(objects, printed[*warrenv1.Image](t, r, "image-ls.json", "image")...)
 	}
 	return slices.Concat(objects,
 		printed[*warrenv1.Revision](t, r, "service-history-web.json", "revision"),

@@ -47,6 +47,10 @@ func restoreReleased(t *testing.T, from released.Release) {
 		switch got := got.(type) {
 		case *warrenv1.Node:
 			got.Status = want.(*warrenv1.Node).GetStatus()
+		case *warrenv1.Cluster: // a restore pauses all receivers of alerts
+			for _, receiver := range want.(*warrenv1.Cluster).GetSpec().GetAlerts() {
+				receiver.Paused = true
+			}
 		case *warrenv1.Schedule: // a restore pauses all schedules
 			if !got.GetSpec().GetPaused() {
 				t.Errorf("the schedule %s is not paused", got.GetMeta().GetId())
