@@ -13,10 +13,19 @@ export ARCH=$1 BIN=$2 OUT=$4
 documents=$3 compression=${COMPRESSION:-gzip}
 export SOURCE_DATE_EPOCH MAINTAINER='Warren maintainers <opensource@cuemby.com>' RELEASE=
 SOURCE_DATE_EPOCH=$(date -d "$COMMIT_TIME" +%s)
-VERSION=$(packaging/version.sh "$VERSION" "$COMMIT_TIME")
+VERSION=$(packaging/version.sh "$VERSION")
 export VERSION
 export TZ=UTC LC_ALL=C
 umask 022
+
+# The page names its script by a digest, so this also finds programs with an older dashboard.
+script=$(grep -os 'main-[A-Z0-9]*\.js' internal/dashboard/dist/index.html || true)
+for program in warrenctl warren-manager; do
+	if [ -z "$script" ] || ! grep -qF "dist/assets/$script" "$BIN/$program"; then
+		echo "build.sh: $BIN/$program does not contain the dashboard: run \"make packages\", which builds it" >&2
+		exit 1
+	fi
+done
 
 WORK=$(mktemp -d)
 export WORK

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Prints the licenses of all modules in a program, and of the npm packages in the dashboard that
-# warrenctl contains. Most licenses require this.
+# warrenctl and warren-manager contain. Most licenses require this.
 set -euo pipefail
 shopt -s extglob nocaseglob nullglob
 program=$1
@@ -20,7 +20,7 @@ while read -r folder module version; do
 		[ ! -f "$file" ] || { echo && cat "$file"; }
 	done
 done <<<"$modules"
-if [ "$(basename "$program")" = warrenctl ] && [ -e internal/dashboard/dist/index.html ]; then
+if [[ $(basename "$program" .exe) == @(warrenctl|warren-manager) ]]; then
 	modules=internal/dashboard/page/node_modules
 	npm ls --prefix internal/dashboard/page --omit=dev --all --parseable | sed -n "s|.*/$modules/||p" | LC_ALL=C sort | while read -r module; do
 		node -p "p = require('./$modules/$module/package.json'); '\n==== ' + p.name + ' ' + p.version + ' (' + p.license + ')\n'"

@@ -1,18 +1,16 @@
 #!/bin/bash
-# Prints the version for packages, in a form that dpkg and rpm order correctly: v1.2.0 becomes 1.2.0,
-# v1.2.0-rc.1 becomes 1.2.0~rc.1, which comes before 1.2.0, and commits after a tag become
-# 1.2.0+4.gabcdef0. Before the first tag, the version is the time of the commit.
+# Prints the version of packages for a version that identity.sh prints, in a form that dpkg and rpm
+# order correctly: v1.2.0 becomes 1.2.0. v1.2.0-rc.1 becomes 1.2.0~rc.1, which comes before 1.2.0.
+# Commits after a tag become 1.2.0+4.gabcdef0.
 #
-#   version.sh VERSION COMMIT-TIME
+#   version.sh VERSION
+#
+# Keep this mapping: the released `warrenctl cluster upgrade` reverses it (software.ProgramVersion), and
+# waits until the daemons report the result.
 set -euo pipefail
-version=$1 time=$2 dirty=
-if [[ $version == *-dirty ]]; then
-	version=${version%-dirty} dirty=+dirty
+if ! [[ $1 =~ ^v([0-9.]+)(-(dev|rc)[0-9.]*)?(-([0-9]+)-(g[0-9a-f]+))?(-dirty)?$ ]]; then
+	echo "version.sh: $1 is not a version such as v1.4.2 or v1.4.2-rc.1" >&2
+	exit 1
 fi
-if [[ $version =~ ^v([0-9.]+)(-[A-Za-z][A-Za-z0-9.]*)?(-([0-9]+)-(g[0-9a-f]+))?$ ]]; then
-	pre=${BASH_REMATCH[2]#-}
-	version=${BASH_REMATCH[1]}${pre:+~$pre}${BASH_REMATCH[4]:++${BASH_REMATCH[4]}.${BASH_REMATCH[5]}}
-else
-	version=0~$(TZ=UTC date -d "$time" +%Y%m%d.%H%M%S)${version:+.$version}
-fi
-echo "$version$dirty"
+part=("${BASH_REMATCH[@]}")
+echo "${part[1]}${part[2]:+~${part[2]#-}}${part[4]:++${part[5]}.${part[6]}}${part[7]:++dirty}"

@@ -20,7 +20,7 @@ func TestNewerDataFormatRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = Check(dir, "warren-manager", 1)
-	for _, want := range []string{dir, "in format 2", "can read formats up to 1", "install version dev or a newer one"} {
+	for _, want := range []string{dir, "in format 2", "can read formats up to 1", "-dev or a newer one"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q in: %v", want, err)
 		}

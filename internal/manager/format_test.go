@@ -25,7 +25,7 @@ func TestManagerRefusesNewerDataFormat(t *testing.T) {
 	if err == nil {
 		t.Fatal(errors.Join(errors.New("it was opened"), m.Close()))
 	}
-	if !strings.Contains(err.Error(), "install version dev or a newer one") {
+	if !strings.Contains(err.Error(), "-dev or a newer one") {
 		t.Error(err)
 	}
 	left, err := os.ReadDir(o.DataDir)

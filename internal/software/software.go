@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -77,8 +78,7 @@ func Parse(text string) (*warrenv1.NodeSoftware, error) {
 	return s, nil
 }
 
-// releasedFormats are the data formats of packages that do not declare one: those up to commit
-// 80cac161.
+// releasedFormats are the data formats of packages that do not declare one: those up to 0.2.0.
 var releasedFormats = map[string]int{"warren-manager": 2, "warren-agent": 1}
 
 // Find returns the package with this name, or nil if it is not installed.
@@ -91,8 +91,8 @@ func Find(s *warrenv1.NodeSoftware, name string) *warrenv1.NodePackage {
 	return nil
 }
 
-// untagged matches the versions of packages that were built before the first release: see
-// packaging/version.sh.
+// untagged matches the versions of packages that were built up to 0.3.0. They consist of the
+// time and the name of a commit.
 var untagged = regexp.MustCompile(`^0~\d{8}\.\d{6}\.`)
 
 // ProgramVersion returns what the programs of a package report as their version. It reverses
@@ -113,3 +113,6 @@ func ProgramVersion(version string) string {
 	}
 	return version
 }
+
+// DisplayVersion returns the version of a package in the form for users.
+func DisplayVersion(ofPackage string) string { return version.Display(ProgramVersion(ofPackage)) }

@@ -9,13 +9,25 @@ import (
 )
 
 func TestProgramVersionReversesPackageVersion(t *testing.T) {
-	for _, version := range []string{"v1.2.0", "v1.2.0-rc.1", "v1.2.0-4-gabcdef012345", "v1.2.0-rc.1-4-gabcdef012345", "25b1c5ed1234", "v999.0.0", "v1.2.0-dirty", "25b1c5ed1234-dirty"} {
-		out, err := exec.CommandContext(t.Context(), "../../packaging/version.sh", version, "2026-12-22T13:30:00Z").Output()
+	for _, version := range []string{"v1.2.0", "v1.2.0-rc.1", "v1.2.0-4-gabcdef012345", "v1.2.0-rc.1-4-gabcdef012345", "v1.2.0-dev", "v1.2.0-dev.20261222133000", "v1.2.0-dirty", "v1.2.0-dev.20261222133000-dirty"} {
+		out, err := exec.CommandContext(t.Context(), "../../packaging/version.sh", version).Output()
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got := ProgramVersion(strings.TrimSpace(string(out))); got != version {
 			t.Errorf("package %s: got %s, want %s", out, got, version)
+		}
+	}
+}
+
+func TestPackagesOfFirstReleasesShowNumbers(t *testing.T) {
+	for _, c := range []struct{ ofPackage, reported, shown string }{
+		{"0~20261221.123356.80cac161ad53", "80cac161ad53", "v0.2.0"},
+		{"0~20261226.051310.b817fa5bf1dd", "b817fa5bf1dd", "v0.3.0"},
+		{"0~20261226.051310.b817fa5bf1dd+dirty", "b817fa5bf1dd-dirty", "b817fa5bf1dd-dirty"},
+	} {
+		if reported, shown := ProgramVersion(c.ofPackage), DisplayVersion(c.ofPackage); reported != c.reported || shown != c.shown {
+			t.Errorf("%s: reported as %s, shown as %s", c.ofPackage, reported, shown)
 		}
 	}
 }

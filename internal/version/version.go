@@ -1,5 +1,4 @@
-// Package version identifies this build of Warren. The three programs print it, and agents report
-// it.
+// Package version identifies this build of Warren. The programs print it, and daemons report it.
 package version
 
 import (
@@ -10,45 +9,46 @@ import (
 	"runtime/debug"
 	"strings"
 	"time"
+
+	"github.com/cuemby/warren"
 )
 
-// A release build sets these variables: go build -ldflags "-X
-// github.com/cuemby/warren/internal/version.Version=…". In other builds, they have the values that
-// Go itself has recorded in the program.
+// The Makefile sets these variables with the linker's flag -X. Other builds compute them from the
+// file VERSION and from what Go has recorded in the program.
 var (
-	// Version is the version of the release, such as v1.4.2.
-	Version = unknown
+	// Version is that of a release, such as v1.4.2, or of a build on the way to it, such as
+	// v1.4.2-dev.20261102103000. packaging/identity.sh lists all forms.
+	Version string
 	// Commit is the git commit of the source, and Date is the date of this commit.
 	Commit string
 	Date   string
 )
 
-// unknown is the version of a program in which Go has recorded no version, such as a test.
-const unknown = "dev"
-
 func init() {
-	if info, ok := debug.ReadBuildInfo(); ok && Version == unknown {
-		Version, Commit, Date = recorded(info)
+	if info, ok := debug.ReadBuildInfo(); ok && Version == "" {
+		Version, Commit, Date = recorded(info, strings.TrimSpace(warren.VersionFile))
 	}
 }
 
 // pseudo matches the versions that Go computes for commits without a tag, such as
 // v0.0.0-20261102103000-1f2e3d4c5b6a (https://go.dev/ref/mod#pseudo-versions).
-var pseudo = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{12})(\+|$)`)
+var pseudo = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{12})$`)
 
-// recorded returns the version, the commit and the date that Go has recorded in a program. `go
-// install MODULE@VERSION` records the version of the module. A build in a git clone also records
-// the commit, and whether files were changed.
-func recorded(info *debug.BuildInfo) (version, commit, date string) {
-	version = info.Main.Version
-	if version == "" || version == "(devel)" {
-		version = unknown
-	}
+// recorded returns the version, the commit and the date of a program whose source has this number
+// in the file VERSION. `go install MODULE@VERSION` records the version of the module. A build in a
+// git clone also records the commit, and whether files were changed.
+func recorded(info *debug.BuildInfo, number string) (version, commit, date string) {
+	version, dirty := strings.CutSuffix(info.Main.Version, "+dirty")
 	if parts := pseudo.FindStringSubmatch(version); parts != nil {
-		commit = parts[2]
+		version, commit = "v"+number+"-dev."+parts[1], parts[2]
 		if at, err := time.Parse("20060102150405", parts[1]); err == nil {
 			date = at.Format(time.RFC3339)
 		}
+	} else if !strings.HasPrefix(version, "v") {
+		version = "v" + number + "-dev"
+	}
+	if dirty {
+		version += "-dirty"
 	}
 	settings := map[string]string{}
 	for _, s := range info.Settings {
@@ -56,6 +56,13 @@ func recorded(info *debug.BuildInfo) (version, commit, date string) {
 	}
 	return version, cmp.Or(settings["vcs.revision"], commit), cmp.Or(settings["vcs.time"], date)
 }
+
+// numbers are the versions of the releases whose programs report the name of their commit.
+var numbers = map[string]string{"9caa48d1a5f0": "v0.1.0", "80cac161ad53": "v0.2.0", "b817fa5bf1dd": "v0.3.0"}
+
+// Display returns a version that a program has reported in the form for users. Comparisons with
+// reported versions, and stored data, use the reported form.
+func Display(reported string) string { return cmp.Or(numbers[reported], reported) }
 
 // String returns a description of the build in one line, as --version prints it: "warren-agent
 // v1.4.2 (commit 1f2e3d4, built 2026-11-02, go1.26.8, linux/amd64)".

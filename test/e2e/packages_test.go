@@ -20,16 +20,17 @@ import (
 	"github.com/cuemby/warren/test/machine"
 )
 
-// These are the folders in which "make test-packages" creates Warren's packages, and an apt
-// repository with the .deb packages.
+// "make host-packages" creates Warren's packages, and an apt repository with the .deb packages.
 const (
 	packages   = "../../build/packages"
 	repository = "../../build/apt"
-	// These two folders also contain packages of a later release, for tests of upgrades.
+)
+
+// "make test-packages" also creates the packages of a later release, for tests of upgrades, and a
+// repository with the packages of both versions.
+const (
 	packagesOfNext   = "../../build/next"
 	repositoryOfNext = "../../build/apt-next"
-	// This repository contains the packages of the released commit 80cac161.
-	repositoryOfReleased = "../../build/apt-released"
 )
 
 // TestInstalledPackages runs scripts on machines on which Warren was installed only from its
@@ -37,8 +38,8 @@ const (
 func TestInstalledPackages(t *testing.T) {
 	t.Parallel()
 	ctx, _ := prepare(t)
-	if _, err := os.Stat(filepath.Join(repositoryOfReleased, "warren.gpg")); err != nil {
-		t.Fatalf("run \"make test-packages\" first: %v", err)
+	if _, err := os.Stat(repository + ".done"); err != nil {
+		t.Fatalf("run \"make host-packages\" first: %v", err)
 	}
 	images, err := image.Build(ctx, "1")
 	if err != nil {
@@ -46,8 +47,8 @@ func TestInstalledPackages(t *testing.T) {
 	}
 	all := maps.Clone(commands)
 	all["repository"] = tell(func(s *story, names []string) error {
-		if len(names) > 0 && names[0] == "--released" {
-			return addRepository(s, repositoryOfReleased, names[1:])
+		if len(names) > 1 && names[0] == "--released" {
+			return addRepository(s, repository+"-"+names[1], names[2:])
 		}
 		return addRepository(s, repository, names)
 	})
@@ -66,12 +67,15 @@ func TestInstalledPackages(t *testing.T) {
 
 // addRepository configures machines so that apt installs packages only from one repository. It
 // implements two script commands. After the command "repository", the machines find the packages
-// that are being tested, or with --released, those of the released commit 80cac161. After the
+// that are being tested, or with --released, those of the release 0.2.0 or 0.3.0. After the
 // command "release", they also find a later version, as after a new release.
 //
-//	repository [--released] M...
+//	repository [--released VERSION] M...
 //	release M...
 func addRepository(s *story, repository string, names []string) error {
+	if _, err := os.Stat(repository); err != nil {
+		return fmt.Errorf("run \"make test-packages\" first: %w", err)
+	}
 	for _, name := range names {
 		m, err := s.machine(name)
 		if err != nil {
@@ -123,7 +127,7 @@ func runRPM(ts *testscript.TestScript, neg bool, args []string) {
 			found, err := filepath.Glob(filepath.Join(folder, name+"-[0-9]*.rpm"))
 			ts.Check(err)
 			if len(found) != 1 {
-				ts.Fatalf("%s: found %q", arg, found)
+				ts.Fatalf("%s: found %q: run \"make test-packages\" first", arg, found)
 			}
 			arg, err = filepath.Abs(found[0])
 			ts.Check(err)

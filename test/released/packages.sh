@@ -26,7 +26,8 @@ mkdir "$copy/bin"
 cp bin/nfpm "$copy/bin/"
 # The released Makefile compiles small programs. Without its flags, the compiler finds most packages
 # in the cache, because the present version needs them too. The programs then exceed their limit.
-make --directory "$copy" host-packages GCFLAGS= TAGS= MAX_BINARY=1000000000 \
+# Its set-up would build test machines of its own.
+MAKEFLAGS= make --directory "$copy" --old-file=setup host-packages GCFLAGS= TAGS= MAX_BINARY=1000000000 \
 	VERSION="$(git rev-parse --short=12 "$commit")" COMMIT="$(git rev-parse "$commit")" \
 	DATE="$(git log -1 --format=%cI "$commit")" >"$copy/output" 2>&1 || { cat "$copy/output" >&2; exit 1; }
 

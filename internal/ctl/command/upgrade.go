@@ -58,7 +58,7 @@ func (c *ClusterUpgrade) Run(ctx context.Context, s *Session) error {
 		return err
 	}
 	if len(plan) == 0 {
-		s.Err.Printf("All machines run version %s.", software.ProgramVersion(u.version))
+		s.Err.Printf("All machines run version %s.", software.DisplayVersion(u.version))
 	}
 	if c.OS {
 		u.showSystems()
@@ -82,6 +82,6 @@ func (c *ClusterUpgrade) Run(ctx context.Context, s *Session) error {
 	if err := u.run(ctx); err != nil {
 		return fmt.Errorf("%w\nThe upgrade has stopped. Containers keep running. When the problem is solved, run the same command again to continue, or `warrenctl cluster upgrade VERSION` with the old version to go back", err)
 	}
-	s.Err.Printf("All machines run version %s.", software.ProgramVersion(u.version))
+	s.Err.Printf("All machines run version %s.", software.DisplayVersion(u.version))
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/view"
 	"github.com/cuemby/warren/internal/software"
 	"github.com/cuemby/warren/internal/texts"
+	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -85,7 +86,7 @@ func (u *upgrade) upgradeNode(ctx context.Context, t *upgradeTarget) error {
 			return err
 		}
 	}
-	u.board.Done(t.name, fmt.Sprintf("runs version %s, and %s", software.ProgramVersion(u.version), texts.Plural(len(before), "task")))
+	u.board.Done(t.name, fmt.Sprintf("runs version %s, and %s", software.DisplayVersion(u.version), texts.Plural(len(before), "task")))
 	return nil
 }
 
@@ -104,7 +105,7 @@ func (u *upgrade) awaitNode(ctx context.Context, t *upgradeTarget, before []*war
 			return "the node is " + view.NodeState(now), nil
 		}
 		if v := n.GetFacts().GetAgentVersion(); v != software.ProgramVersion(u.version) {
-			return "its agent still runs version " + v + ": restart warren-agent there if it was not restarted", nil
+			return "its agent still runs version " + version.Display(v) + ": restart warren-agent there if it was not restarted", nil
 		}
 		t.node = n
 		now, err := u.ListTasks(ctx, "", id, false)

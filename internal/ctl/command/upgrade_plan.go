@@ -101,7 +101,7 @@ func chooseVersion(targets []*upgradeTarget, wanted string) (string, error) {
 		return common[0], nil
 	}
 	for _, v := range common {
-		if wanted == v || strings.TrimPrefix(wanted, "v") == strings.TrimPrefix(software.ProgramVersion(v), "v") {
+		if wanted == v || wanted == software.ProgramVersion(v) || "v"+strings.TrimPrefix(wanted, "v") == software.DisplayVersion(v) {
 			return v, nil
 		}
 	}
@@ -120,7 +120,7 @@ func heldBack(targets []*upgradeTarget, chosen string) (problems []string) {
 	}
 	for _, t := range targets {
 		if newest != "" && !slices.ContainsFunc(t.software.GetPackages(), func(p *warrenv1.NodePackage) bool { return slices.Contains(versionsOf(p), newest) }) {
-			problems = append(problems, fmt.Sprintf("version %s is not installed, because %s cannot install it: check its package repository", software.ProgramVersion(newest), t.name))
+			problems = append(problems, fmt.Sprintf("version %s is not installed, because %s cannot install it: check its package repository", software.DisplayVersion(newest), t.name))
 		}
 	}
 	return problems
@@ -141,7 +141,7 @@ func describeOffers(targets []*upgradeTarget) string {
 		var versions []string
 		for _, p := range t.software.GetPackages() {
 			for _, v := range versionsOf(p) {
-				if v := software.ProgramVersion(v); !slices.Contains(versions, v) {
+				if v := software.DisplayVersion(v); !slices.Contains(versions, v) {
 					versions = append(versions, v)
 				}
 			}

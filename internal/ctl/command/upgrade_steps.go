@@ -111,7 +111,7 @@ func (u *upgrade) prepare(ctx context.Context) error {
 		return err
 	}
 	if names := tooOld(u.targets, u.version); len(names) > 0 {
-		return fmt.Errorf("nothing was changed: version %s cannot read the data that the newer version has written: %s: install a newer version, or restore a backup from before the upgrade", software.ProgramVersion(u.version), strings.Join(names, ", "))
+		return fmt.Errorf("nothing was changed: version %s cannot read the data that the newer version has written: %s: install a newer version, or restore a backup from before the upgrade", software.DisplayVersion(u.version), strings.Join(names, ", "))
 	}
 	if u.older = isOlder(u.targets, u.version); u.older && u.Version == "" {
 		return failure.Usagef("nothing was changed, because the newest version that all machines can install is older than an installed one: %s: "+
@@ -365,12 +365,12 @@ func (u *upgrade) plan() []PlannedUpgrade {
 		if len(names) == 0 {
 			return
 		}
-		p := PlannedUpgrade{Machine: t.name, Packages: names, To: software.ProgramVersion(u.version), Over: "agent"}
+		p := PlannedUpgrade{Machine: t.name, Packages: names, To: software.DisplayVersion(u.version), Over: "agent"}
 		if t.over != nil {
 			p.Over = "ssh"
 		}
 		for _, name := range names {
-			if v := t.runs(name); !slices.Contains(p.From, v) {
+			if v := version.Display(t.runs(name)); !slices.Contains(p.From, v) {
 				p.From = append(p.From, v)
 			}
 		}
@@ -429,7 +429,7 @@ func (u *upgrade) run(ctx context.Context) error {
 
 // install installs the packages on a machine.
 func (u *upgrade) install(ctx context.Context, t *upgradeTarget, names []string) error {
-	u.step(t, "installing "+strings.Join(names, ", ")+" "+software.ProgramVersion(u.version))
+	u.step(t, "installing "+strings.Join(names, ", ")+" "+software.DisplayVersion(u.version))
 	has, err := u.do(ctx, t, &warrenv1.UpgradeNodeRequest{
 		Step: warrenv1.UpgradeStep_UPGRADE_STEP_WARREN, Packages: names, Version: u.version, AllowOlder: u.older,
 	})
@@ -454,7 +454,7 @@ func (u *upgrade) managers(ctx context.Context) error {
 		if err := u.awaitManager(ctx, t); err != nil {
 			return err
 		}
-		u.board.Done(t.name, "the manager runs version "+software.ProgramVersion(u.version))
+		u.board.Done(t.name, "the manager runs version "+software.DisplayVersion(u.version))
 	}
 	return nil
 }
@@ -472,7 +472,7 @@ func (u *upgrade) awaitManager(ctx context.Context, t *upgradeTarget) error {
 		for _, m := range res.GetManagers() {
 			switch {
 			case m.GetId() == t.manager.GetId() && m.GetVersion() != software.ProgramVersion(u.version):
-				return "its manager still runs version " + m.GetVersion() + ": restart warren-manager there if it was not restarted", nil
+				return "its manager still runs version " + version.Display(m.GetVersion()) + ": restart warren-manager there if it was not restarted", nil
 			case !m.GetReachable() && !m.GetLeader():
 				return "manager " + managerName(m) + " cannot be reached", nil
 			case m.GetId() == t.manager.GetId():

@@ -75,7 +75,7 @@ func (s *Session) versions(ctx context.Context) ([]view.ClusterVersion, error) {
 }
 
 func (b build) line() string {
-	line := b.Version + " (commit " + cmp.Or(b.Commit, "unknown")
+	line := version.Display(b.Version) + " (commit " + cmp.Or(b.Commit, "unknown")
 	if b.Date != "" {
 		line += ", built " + b.Date
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/backupfile"
+	"github.com/cuemby/warren/internal/version"
 )
 
 // Backup describes the contents of a backup. size and sum are the size and SHA-256 digest of its
@@ -14,7 +15,7 @@ func Backup(c *backupfile.Contents, encrypted bool, size int64, sum string, now 
 	p.say("Cluster", c.Header.GetClusterName())
 	p.say("ID", c.Header.GetClusterId())
 	p.say("Created", when(c.Header.GetCreatedAt(), now))
-	p.say("Created by", "warren-manager "+c.Header.GetVersion())
+	p.say("Created by", "warren-manager "+version.Display(c.Header.GetVersion()))
 	p.say("Index", strconv.FormatUint(c.Header.GetIndex(), 10))
 	p.say("Nodes", strconv.Itoa(c.Nodes))
 	p.say("Services", strconv.Itoa(c.Services))

@@ -15,6 +15,7 @@ import (
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -153,7 +154,7 @@ func Node(e *warrenv1.NodeEntry, peers []*warrenv1.OverlayPeer, problem string, 
 		p.say("System", f.GetOsName())
 		p.say("Kernel", f.GetKernel())
 		p.amount("Control groups", int64(f.GetCgroupVersion()))
-		p.say("Agent", f.GetAgentVersion())
+		p.say("Agent", version.Display(f.GetAgentVersion()))
 		p.say("containerd", f.GetContainerdVersion())
 		p.say("runc", f.GetRuncVersion())
 	})

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/ctl/output"
+	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -58,7 +59,7 @@ func Managers(managers []*warrenv1.Manager, now time.Time) *output.Table {
 			Cells: []output.Cell{
 				id(m.GetId()), cell(m.GetHostname()),
 				{Text: capital(ManagerStatus(m)), Colour: managerColour(m)},
-				cell(m.GetAddr()), cell(m.GetVersion()), cell(expires),
+				cell(m.GetAddr()), cell(version.Display(m.GetVersion())), cell(expires),
 			},
 		})
 	}

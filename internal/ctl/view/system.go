@@ -14,6 +14,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -72,7 +73,7 @@ func Versions(versions []ClusterVersion) *output.Table {
 	for _, v := range versions {
 		t.Rows = append(t.Rows, output.Row{
 			ID: v.Version, Name: v.Version,
-			Cells: []output.Cell{cell(v.Version), cell(names(v.Managers)), cell(names(v.Nodes))},
+			Cells: []output.Cell{cell(version.Display(v.Version)), cell(names(v.Managers)), cell(names(v.Nodes))},
 		})
 	}
 	return t
@@ -182,7 +183,7 @@ func (p System) warnings(f Facts, now time.Time) []string {
 	if len(p.Versions) > 1 {
 		var versions []string
 		for _, v := range p.Versions {
-			versions = append(versions, v.Version)
+			versions = append(versions, version.Display(v.Version))
 		}
 		said = append(said, "the cluster runs several versions: "+strings.Join(versions, ", ")+": finish the upgrade; `warrenctl version` shows the version of each machine")
 	}
@@ -363,7 +364,7 @@ func (p System) String() string {
 	page := &page{}
 	page.say("Cluster", p.Name+" ("+p.ID+")")
 	for _, v := range p.Versions {
-		page.list("Version "+v.Version, []string{countedKinds(v)})
+		page.list("Version "+version.Display(v.Version), []string{countedKinds(v)})
 	}
 	page.say("State format", strconv.FormatUint(uint64(p.Format), 10))
 	var managers []string

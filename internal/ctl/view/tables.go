@@ -11,6 +11,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -230,7 +231,7 @@ func Nodes(entries []*warrenv1.NodeEntry, managers []*warrenv1.Manager, now time
 				managing[f.GetHostname()], number(e.GetTasks()),
 				cell(CPUs(e.GetReserved().GetNanoCpus()) + "/" + CPUs(f.GetResources().GetNanoCpus())),
 				cell(Memory(e.GetReserved().GetMemoryBytes()) + "/" + Memory(f.GetResources().GetMemoryBytes())),
-				cell(f.GetAgentVersion()),
+				cell(version.Display(f.GetAgentVersion())),
 				cell(n.GetStatus().GetAddr()), cell(f.GetOs() + "/" + f.GetArch()), cell(f.GetOsName()), cell(f.GetKernel()),
 				cell(f.GetContainerdVersion()), cell(Ago(n.GetStatus().GetSince(), now)),
 				cell(n.GetNetwork().GetSubnet()), OverlayState(n), cell(capital(NodeRole(n))), cell(cmp.Or(n.GetStatus().GetMessage(), copyText(n.GetStatus().GetCopy()))), ingressCell(e),
@@ -264,15 +265,15 @@ func ingressCell(e *warrenv1.NodeEntry) output.Cell {
 
 // ingressText says the same in full.
 func ingressText(e *warrenv1.NodeEntry) string {
-	switch version := e.GetNode().GetFacts().GetIngressVersion(); {
-	case version == "" && e.GetIngress() == warrenv1.IngressMark_INGRESS_MARK_ALLOWED:
+	switch runs := version.Display(e.GetNode().GetFacts().GetIngressVersion()); {
+	case runs == "" && e.GetIngress() == warrenv1.IngressMark_INGRESS_MARK_ALLOWED:
 		return "the node may have the keys of routes, but warren-ingress does not run"
-	case version == "":
+	case runs == "":
 		return ""
 	case e.GetIngress() == warrenv1.IngressMark_INGRESS_MARK_REFUSED:
-		return "warren-ingress " + version + ", without the keys of routes: `warrenctl node update --ingress " + e.GetNode().GetFacts().GetHostname() + "` allows them"
+		return "warren-ingress " + runs + ", without the keys of routes: `warrenctl node update --ingress " + e.GetNode().GetFacts().GetHostname() + "` allows them"
 	default:
-		return "warren-ingress " + version + ", with the keys of all routes"
+		return "warren-ingress " + runs + ", with the keys of all routes"
 	}
 }
 

@@ -3,6 +3,7 @@ package events
 import (
 	"cmp"
 
+	"github.com/cuemby/warren/internal/version"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -29,7 +30,7 @@ func (w *recorder) manager(before, m *statev1.Member, removed bool) {
 		return
 	}
 	if m.GetVersion() != before.GetVersion() {
-		add("upgraded", "upgraded from version %s to %s", before.GetVersion(), m.GetVersion())
+		add("upgraded", "upgraded from version %s to %s", version.Display(before.GetVersion()), version.Display(m.GetVersion()))
 	}
 	if m.GetAddr() != before.GetAddr() {
 		add("readdressed", "moved from %s to %s", before.GetAddr(), m.GetAddr())

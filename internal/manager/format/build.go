@@ -52,8 +52,8 @@ func (b Build) WaitsFor(s state.Snapshot, now time.Time) (why []string) {
 // node that does not answer, the second value is when it no longer counts. The state does not say
 // whether a manager can be reached. But a manager reports its version only when it works.
 func (b Build) pending(s state.Snapshot, now time.Time) iter.Seq2[string, time.Time] {
-	other := func(kind, name, version string) string {
-		return fmt.Sprintf("%s %s runs version %s, and others %s: upgrade the older one", kind, name, cmp.Or(version, "unknown"), b.Version)
+	other := func(kind, name, runs string) string {
+		return fmt.Sprintf("%s %s runs version %s, and others %s: upgrade the older one", kind, name, cmp.Or(version.Display(runs), "unknown"), b.Version)
 	}
 	return func(yield func(string, time.Time) bool) {
 		for m := range s.Members() {

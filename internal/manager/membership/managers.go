@@ -108,7 +108,7 @@ func (m *Membership) Announce(ctx context.Context, member *statev1.Member) error
 		switch format := state.FormatOf(s.Cluster()); {
 		case before == nil && state.FormatOf(member) < format:
 			return refusal.NotPossible("the cluster's state has format %d, and warren-manager %s knows formats up to %d: install version %s, which this cluster uses, on the joining machine and try again",
-				format, member.GetVersion(), state.FormatOf(member), version.Version)
+				format, version.Display(member.GetVersion()), state.FormatOf(member), version.Version)
 		case before == nil:
 			t.Create(member)
 		case !SameMember(before, member):

@@ -7,6 +7,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/progress"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -18,7 +19,7 @@ func summarizeNode(n *warrenv1.Node) *warrenv1.NodeSummary {
 	}
 	return &warrenv1.NodeSummary{
 		Id: n.GetMeta().GetId(), Hostname: n.GetFacts().GetHostname(), State: n.GetStatus().GetState(), Since: n.GetStatus().GetSince(),
-		Availability: n.GetSpec().GetAvailability(), Manager: n.GetManager(), Addr: n.GetStatus().GetAddr(), AgentVersion: n.GetFacts().GetAgentVersion(),
+		Availability: n.GetSpec().GetAvailability(), Manager: n.GetManager(), Addr: n.GetStatus().GetAddr(), AgentVersion: version.Display(n.GetFacts().GetAgentVersion()),
 		NanoCpus: n.GetFacts().GetResources().GetNanoCpus(), MemoryBytes: n.GetFacts().GetResources().GetMemoryBytes(),
 		DiskPercent: disk,
 	}

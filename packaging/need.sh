@@ -1,0 +1,29 @@
+#!/bin/bash
+# Installs the Debian packages of those commands that this machine lacks. If it cannot, it fails and
+# names them.
+#
+#   need.sh COMMAND=PACKAGE...
+set -euo pipefail
+commands=() packages=()
+for pair; do
+	command -v "${pair%=*}" >/dev/null || commands+=("${pair%=*}") packages+=("${pair#*=}")
+done
+[ ${#packages[@]} -gt 0 ] || exit 0
+
+stop() {
+	echo "The packages cannot be built without ${commands[*]}, and $1." >&2
+	echo "Install it, and run make again. On Debian: apt-get install ${packages[*]}" >&2
+	exit 1
+}
+command -v apt-get >/dev/null || stop "this machine has no apt-get"
+sudo=
+if [ "$(id -u)" != 0 ]; then
+	command -v sudo >/dev/null || stop "only root can install it"
+	sudo=sudo
+fi
+echo "installing ${packages[*]}, which the packages' build needs"
+apt="$sudo env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300"
+if ! output=$($apt update 2>&1 && $apt install -y --no-install-recommends "${packages[@]}" 2>&1); then
+	tail -n 20 <<<"$output" >&2
+	stop "its installation has failed"
+fi
