@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net/netip"
 	"regexp"
-	"slices"
 	"sync"
 	"time"
 
@@ -247,22 +246,6 @@ func (d *Device) apply(ctx context.Context, c Config) error {
 	// does not count as a change, because the other nodes may already have this key.
 	if todo.privateKey != nil && have.PrivateKey != (wgtypes.Key{}) {
 		d.keyChanged = time.Now()
-	}
-	if todo.privateKey != nil {
-		// While wireguard-go changes its key, it waits for the handshakes of all peers, and a
-		// handshake whose answer has just arrived waits for the key (SetPrivateKey and
-		// ConsumeMessageResponse in its package device). So peers that go must not be there any
-		// more.
-		staying := slices.IndexFunc(todo.peers, func(p peerChange) bool { return p.operation != remove })
-		if staying < 0 {
-			staying = len(todo.peers)
-		}
-		if staying > 0 {
-			if err := d.write(ctx, delta{peers: todo.peers[:staying]}); err != nil {
-				return err
-			}
-			todo.peers = todo.peers[staying:]
-		}
 	}
 	if !todo.empty() {
 		if err := d.writeWithHandshakes(ctx, todo); err != nil {

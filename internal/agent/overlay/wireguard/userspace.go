@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -196,7 +198,34 @@ func (p *process) read(ctx context.Context) (Config, []PeerStatus, error) {
 }
 
 func (p *process) write(ctx context.Context, d delta) error {
+	if d.privateKey != nil {
+		return p.writeWithKey(ctx, d)
+	}
 	_, err := p.request(ctx, "set=1\n"+encode(d)+"\n")
+	return err
+}
+
+// writeWithKey writes changes that include a new private key. In one request, it removes all peers,
+// sets the key, and adds the peers again as they were. A new key ends their sessions anyway; only
+// their counters and their queued packets are lost.
+//
+// wireguard-go can deadlock if it has a peer while its key changes. In its package device,
+// SetPrivateKey locks the key and then the handshake of each peer, but ConsumeMessageResponse locks
+// the handshake of a peer and then the key.
+func (p *process) writeWithKey(ctx context.Context, d delta) error {
+	have, _, err := p.read(ctx)
+	if err != nil {
+		return err
+	}
+	staying := byKey(have.Peers)
+	for _, change := range d.peers {
+		if change.operation == remove {
+			delete(staying, change.key)
+		}
+	}
+	restore := changes(Config{}, Config{Peers: slices.Collect(maps.Values(staying))})
+	d.peers = slices.Concat(restore.peers, d.peers)
+	_, err = p.request(ctx, "set=1\nreplace_peers=true\n"+encode(d)+"\n")
 	return err
 }
 
