@@ -1,72 +1,81 @@
 package access
 
 import (
+	"errors"
 	"flag"
+	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/reflect/protoreflect"
-
 	"github.com/cuemby/warren/packaging/document"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
-	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
 const securityPage = "../../docs/security.md"
 
 var update = flag.Bool("update", false, "write the table of roles in docs/security.md")
 
-// subjects names what the services of the API are about, in the order of the table.
-var subjects = []struct {
-	service protoreflect.FullName
-	name    string
-}{
-	{warrenv1connect.ServiceServiceName, "services and jobs"},
-	{warrenv1connect.StackServiceName, "stacks"},
-	{warrenv1connect.TaskServiceName, "tasks"},
-	{warrenv1connect.LogServiceName, "logs"},
-	{warrenv1connect.ExecServiceName, "commands, files and ports of tasks"},
-	{warrenv1connect.ScheduleServiceName, "schedules"},
-	{warrenv1connect.SecretServiceName, "secrets, configs, registry logins"},
-	{warrenv1connect.ImageServiceName, "pushed images, and digests of images in registries"},
-	{warrenv1connect.VolumeServiceName, "volumes"},
-	{warrenv1connect.NetworkServiceName, "networks"},
-	{warrenv1connect.RouteServiceName, "routes"},
-	{warrenv1connect.EventServiceName, "events"},
-	{warrenv1connect.SystemServiceName, "CPU, memory and disks of nodes"},
-	{warrenv1connect.NodeServiceName, "nodes"},
-	{warrenv1connect.ClusterServiceName, "settings and backups of the cluster"},
-	{warrenv1connect.AlertServiceName, "test messages of alerts"},
-	{warrenv1connect.UserServiceName, "users"},
-	{warrenv1connect.TrustServiceName, "CA and unlock key"},
-}
+// tableRoles are the columns of the table.
+var tableRoles = []warrenv1.Role{viewer, operator, admin, warrenv1.Role_ROLE_STACK_OPERATOR, warrenv1.Role_ROLE_STACK_DEPLOYER}
 
-// notInTable lists the services that the table leaves out: members use them, or only root on the
-// machine, or they are about the objects of other services.
-var notInTable = []protoreflect.FullName{
-	warrenv1connect.AgentServiceName, warrenv1connect.ManagerServiceName, warrenv1connect.MembershipServiceName,
-	warrenv1connect.SessionServiceName, warrenv1connect.IngressServiceName, warrenv1connect.ExplainServiceName, warrenv1connect.OverviewServiceName,
+// tableRow is an action, with the names of its calls, separated by spaces.
+type tableRow struct{ action, calls string }
+
+var tableRows = []tableRow{
+	{"list services and jobs, with their settings and revisions", "ListServices GetService ListRevisions WatchService"},
+	{"create services and jobs", "CreateService"},
+	{"update, scale, roll back and remove services and jobs",
+		"UpdateService ScaleService DeleteService RollBackService PauseRollout ResumeRollout PromoteRollout " +
+			"RebalanceService RerunJob StopJob"},
+	{"list tasks, read logs, ask `why`", "ListTasks GetTask StreamLogs Explain"},
+	{"run commands in tasks, attach, copy files, forward ports",
+		"ExecTask AttachTask CopyFromTask CopyToTask ForwardPort"},
+	{"ask for dry runs", "DryRun"},
+	{"list stacks", "ListStacks"},
+	{"read a stack and its history", "GetStack ListStackDeploys WatchStack"},
+	{"deploy and roll back stacks", "DeployStack UploadStackValue RollBackStack"},
+	{"remove stacks", "DeleteStack"},
+	{"list schedules", "ListSchedules GetSchedule"},
+	{"change and run schedules", "UpdateSchedule RunSchedule"},
+	{"create and remove schedules", "CreateSchedule DeleteSchedule"},
+	{"list secrets and registry logins without their values, read configs", "ListSecrets GetSecret ReadConfig"},
+	{"replace the values of secrets and configs", "UpdateSecret"},
+	{"create and remove secrets, configs and registry logins", "CreateSecret DeleteSecret"},
+	{"list and download pushed images", "ListImages GetImage CheckBlobs ReadBlob"},
+	{"push and remove images", "GetUpload UploadBlob PushManifest DeleteImage"},
+	{"list newer images", "ListNewerImages"},
+	{"look up images in registries, prune images on nodes", "ResolveImage PruneImages"},
+	{"list volumes, networks and routes, check the network",
+		"ListVolumes GetVolume ListNetworks GetNetwork CheckNetwork ListRoutes"},
+	{"create, back up, restore, move and remove volumes",
+		"CreateVolume AdoptVolume DeleteVolume PruneVolumes BackUpVolume RestoreVolume MoveVolume"},
+	{"create and remove networks", "CreateNetwork DeleteNetwork"},
+	{"move routes, renew their certificates", "MoveRoute RenewCertificate"},
+	{"see nodes, usage, events, the dashboard and the cluster's settings",
+		"ListNodes GetNode GetNodePeers WatchUsage GetDiskUsage WatchEvents WatchOverview GetCluster"},
+	{"read the public certificates of the CAs", "WatchTrust GetInternalCA"},
+	{"read the version, renew the own certificate", "GetVersion Renew"},
+	{"change, drain, upgrade and remove nodes, remove managers",
+		"UpdateNode MarkIngressNodes RevokeNodes DeleteNode UpgradeNode DeleteManager"},
+	{"change the cluster's settings and alerts, back up the cluster", "UpdateCluster BackupCluster TestAlert"},
+	{"read the unlock key and join tokens, replace the CAs",
+		"GetUnlockKey RotateCA GetJoinToken CreateJoinToken RotateInternalCA"},
+	{"list, create and remove users", "CreateUser ListUsers DeleteUser"},
 }
 
 func TestRolesTableInSecurityPage(t *testing.T) {
-	for service := range Services() {
-		listed := slices.ContainsFunc(subjects, func(s struct {
-			service protoreflect.FullName
-			name    string
-		}) bool {
-			return s.service == service.FullName()
-		})
-		if listed == slices.Contains(notInTable, service.FullName()) {
-			t.Errorf("%s must be either in the table or among the services that it leaves out", service.FullName())
-		}
+	table, err := rolesTable(tableRows, userCalls(t))
+	if err != nil {
+		t.Fatal(err)
 	}
 	text, err := os.ReadFile(securityPage)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := document.Fill(string(text), "roles", rolesTable())
+	want, err := document.Fill(string(text), "roles", table)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,48 +87,67 @@ func TestRolesTableInSecurityPage(t *testing.T) {
 	}
 }
 
-// rolesTable returns what each role may do, as a Markdown table.
-func rolesTable() string {
-	roles := []warrenv1.Role{viewer, operator, admin, warrenv1.Role_ROLE_STACK_OPERATOR, warrenv1.Role_ROLE_STACK_DEPLOYER}
+func TestRolesTableRefusesWrongRows(t *testing.T) {
+	calls := map[string][]warrenv1.Role{"WatchTrust": {viewer, admin}, "GetUnlockKey": {admin}}
+	for want, rows := range map[string][]tableRow{
+		"have different rights": {{"CA and unlock key", "WatchTrust GetUnlockKey"}},
+		"has no row":            {{"CA", "WatchTrust"}},
+		"is in an earlier row":  {{"CA", "WatchTrust"}, {"key", "GetUnlockKey"}, {"CA again", "WatchTrust"}},
+	} {
+		if _, err := rolesTable(rows, calls); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v: got %v, want %q", rows, err, want)
+		}
+	}
+}
+
+// userCalls returns the roles of each call that users can make from other machines, by the name of
+// the call.
+func userCalls(t *testing.T) map[string][]warrenv1.Role {
+	t.Helper()
+	calls := map[string][]warrenv1.Role{}
+	for method := range Methods() {
+		declared, name := Declared(method), string(method.Name())
+		roles := slices.DeleteFunc(slices.Clone(tableRoles), func(r warrenv1.Role) bool { return !slices.Contains(declared.GetRoles(), r) })
+		if declared.GetLocal() || len(roles) == 0 {
+			continue
+		}
+		if calls[name] != nil {
+			t.Fatalf("two services have a call %s", name)
+		}
+		calls[name] = roles
+	}
+	return calls
+}
+
+// rolesTable returns what each role may do, as a Markdown table. It fails unless each call is in
+// exactly one row, and all calls of a row have the same roles.
+func rolesTable(rows []tableRow, calls map[string][]warrenv1.Role) (string, error) {
 	var b strings.Builder
+	var wrong error
+	left := maps.Clone(calls)
 	b.WriteString("| | viewer | operator | admin | operator of a stack | deployer of a stack |\n| --- | --- | --- | --- | --- | --- |\n")
-	for _, s := range subjects {
-		b.WriteString("| " + s.name)
-		for _, r := range roles {
-			b.WriteString(" | " + rights(s.service, r))
+	for _, row := range rows {
+		names := strings.Fields(row.calls)
+		roles := calls[names[0]]
+		for _, name := range names {
+			if left[name] == nil {
+				wrong = errors.Join(wrong, fmt.Errorf("%s is no call of users, or is in an earlier row", name))
+			} else if !slices.Equal(left[name], roles) {
+				wrong = errors.Join(wrong, fmt.Errorf("%s and %s have different rights: split the row %q", names[0], name, row.action))
+			}
+			delete(left, name)
+		}
+		b.WriteString("| " + row.action)
+		for _, role := range tableRoles {
+			b.WriteString(" |")
+			if slices.Contains(roles, role) {
+				b.WriteString(" yes")
+			}
 		}
 		b.WriteString(" |\n")
 	}
-	return b.String()
-}
-
-// rights describes which calls of a service a role may make, leaving out the calls that only work
-// on the manager's own machine.
-func rights(service protoreflect.FullName, role warrenv1.Role) string {
-	var reads, writes, allWrites int
-	for method := range Methods() {
-		declared := Declared(method)
-		if method.Parent().FullName() != service || declared.GetLocal() {
-			continue
-		}
-		may := slices.Contains(declared.GetRoles(), role)
-		switch {
-		case declared.GetWrite():
-			allWrites++
-			if may {
-				writes++
-			}
-		case may && !declared.GetUninitialized(): // everybody may ask for the version
-			reads++
-		}
+	for _, name := range slices.Sorted(maps.Keys(left)) {
+		wrong = errors.Join(wrong, fmt.Errorf("%s has no row: add it to tableRows", name))
 	}
-	switch {
-	case writes > 0 && writes == allWrites:
-		return "change"
-	case writes > 0:
-		return "change some"
-	case reads > 0:
-		return "read"
-	}
-	return ""
+	return b.String(), wrong
 }
