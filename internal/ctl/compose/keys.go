@@ -269,7 +269,7 @@ var Keys = []Key{
 	{Path: "services.*.healthcheck.start_interval", Field: "task.health.start_interval", format: duration},
 	{Path: "services.*.logging", Field: "task.log"},
 	{Path: "services.*.logging.driver", Field: "task.log.driver", Text: "json-file, local, none, syslog, gelf, fluentd, loki, splunk, journald or otlp"},
-	{Path: "services.*.logging.options", Field: "task.log.options", Text: "max-size and max-file, and [the options of the driver](../logs.md#send-the-output-to-another-system)"},
+	{Path: "services.*.logging.options", Field: "task.log.options", Text: "max-size and max-file, and [the options of the driver](../logs.md#send-logs-to-another-system)"},
 
 	// Deploy.
 	{Path: "services.*.deploy"},
