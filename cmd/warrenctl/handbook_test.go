@@ -14,9 +14,9 @@ import (
 	"github.com/google/shlex"
 )
 
-// handbook returns README.md and the pages below docs/ by path. It leaves out docs/reference, which
-// shows the syntax of commands and not commands to run.
-func handbook(t *testing.T) map[string]string {
+// handbook returns README.md, the pages below docs/ and further pages by path. It leaves out
+// docs/reference, which shows the syntax of commands and not commands to run.
+func handbook(t *testing.T, further ...string) map[string]string {
 	t.Helper()
 	pages := map[string]string{}
 	read := func(path string) {
@@ -26,7 +26,9 @@ func handbook(t *testing.T) map[string]string {
 		}
 		pages[path] = string(text)
 	}
-	read("../../README.md")
+	for _, path := range append(further, "../../README.md") {
+		read(path)
+	}
 	err := filepath.WalkDir("../../docs", func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -121,7 +123,7 @@ func (c shown) check(parser *kong.Kong) error {
 
 func TestDocumentationCommandsAreValid(t *testing.T) {
 	parser, found := commandLine(t), 0
-	for path, page := range handbook(t) {
+	for path, page := range handbook(t, "../../CHANGELOG.md", "../../SECURITY.md") {
 		for _, command := range commands(path, page) {
 			found++
 			if err := command.check(parser); err != nil {
@@ -194,14 +196,8 @@ var (
 )
 
 func TestDocumentationLinksAreValid(t *testing.T) {
-	pages, anchors := handbook(t), map[string]map[string]bool{}
-	for _, path := range []string{"../../ARCHITECTURE.md", "../../CONTRIBUTING.md"} {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		pages[path] = string(text)
-	}
+	pages := handbook(t, "../../ARCHITECTURE.md", "../../CONTRIBUTING.md", "../../CHANGELOG.md", "../../SECURITY.md")
+	anchors := map[string]map[string]bool{}
 	for path, page := range pages {
 		for _, found := range pageLink.FindAllStringSubmatch(page, -1) {
 			if strings.Contains(found[1], "://") {
@@ -273,13 +269,17 @@ var figures = []struct{ page, says, file, code string }{
 	{"networking", "from 30000 to 32767", "internal/manager/addressing/layout.go", "firstPort = 30000 lastPort = 32767"},
 	{"placement", "in the last five minutes, the service failed five times", "internal/manager/scheduler/failures.go", "maxFailures = 5 failureWindow = 5 * time.Minute"},
 	{"planning", "7 (maximum)", "internal/manager/consensus/membership.go", "MaxManagers = 7"},
+	{"requirements", "Linux 5.6 or newer", "internal/ctl/machines/facts.go", "oldestKernel = [2]int{5, 6}"},
+	{"requirements", "249 or newer", "internal/ctl/machines/facts.go", "oldestSystemd = 249"},
+	{"requirements", "by at most four minutes", "internal/ctl/machines/facts.go", "clockLimit = 4 * time.Minute"},
+	{"requirements", "containerd 1.6 or newer", "packaging/warren-agent.yaml", "containerd (>= 1.6)"},
 	{"secrets", "at most 500 KiB, a config 1,000 KiB", "internal/manager/requests/secretops/secret.go", "maxSecretBytes = 500 << 10 maxConfigBytes = 1000 << 10"},
-	{"security", "valid for 7 days", "internal/manager/authority/authority.go", "tokenLife = 7 * 24 * time.Hour"},
-	{"security", "valid for 30 days", "internal/manager/requests/clusterops/cluster.go", "defaultCertificateLife = 30 * 24 * time.Hour"},
+	{"certificates", "valid for 7 days", "internal/manager/authority/authority.go", "tokenLife = 7 * 24 * time.Hour"},
+	{"certificates", "valid for 30 days", "internal/manager/requests/clusterops/cluster.go", "defaultCertificateLife = 30 * 24 * time.Hour"},
 	{"security", "valid for one year", "internal/manager/requests/userops/user.go", "defaultUserLife = 365 * 24 * time.Hour"},
-	{"security", "the last 1,000 secrets of a node", "internal/specs/received.go", "maxReceivedSecrets = 1000"},
-	{"security", "the last 100 removed nodes", "internal/manager/authority/removed.go", "maxReceived = 100"},
-	{"security", "at most 20 per second", "internal/manager/audit/limit.go", "maxPerSecond = 20"},
+	{"theft", "the last 1,000 secrets of a node", "internal/specs/received.go", "maxReceivedSecrets = 1000"},
+	{"theft", "the last 100 removed nodes", "internal/manager/authority/removed.go", "maxReceived = 100"},
+	{"audit-log", "at most 20 per second", "internal/manager/audit/limit.go", "maxPerSecond = 20"},
 	{"services", "the digest within 3 seconds", "internal/registryclient/resolve.go", "wholeTime = 3 * time.Second"},
 	{"updates", "waits at most 3 seconds for a node", "internal/manager/dispatch/withdrawal.go", "withdrawalTimeout = 3 * time.Second"},
 	{"updates", "`--stop-drain-period` (default: 100 ms)", "internal/agent/supervisor/policy.go", "defaultDrain = 100 * time.Millisecond"},
@@ -317,6 +317,28 @@ func TestDocumentationFigures(t *testing.T) {
 		}
 		if !strings.Contains(read(f.file), f.code) {
 			t.Errorf("%s no longer contains %q: does docs/%s.md still say the truth? %q", f.file, f.code, f.page, f.says)
+		}
+	}
+}
+
+// TestReadmeFiguresComeFromSpeedPage checks that the README only repeats measured figures.
+func TestReadmeFiguresComeFromSpeedPage(t *testing.T) {
+	pages := handbook(t)
+	table := regexp.MustCompile(`\n## Speed\n\n((?:\|.*\n)+)`).FindStringSubmatch(pages["../../README.md"])
+	if table == nil || !strings.Contains(pages["../../docs/design/speed.md"], table[1]) {
+		t.Error("the table below Speed in README.md must be a copy of the one in docs/design/speed.md")
+	}
+}
+
+func TestReadmeLinksEveryPage(t *testing.T) {
+	pages := handbook(t)
+	for path := range pages {
+		index, link := "../../README.md", strings.TrimPrefix(path, "../../")
+		if name, design := strings.CutPrefix(link, "docs/design/"); design {
+			index, link = "../../docs/design/README.md", name
+		}
+		if path != index && !strings.Contains(pages[index], "]("+link+")") {
+			t.Errorf("%s has no link to %s", index, link)
 		}
 	}
 }
