@@ -12,6 +12,8 @@ import (
 
 	"github.com/alecthomas/kong"
 	"github.com/google/shlex"
+
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // handbook returns README.md, the pages below docs/ and further pages by path. It leaves out
@@ -339,6 +341,19 @@ func TestReadmeLinksEveryPage(t *testing.T) {
 		}
 		if path != index && !strings.Contains(pages[index], "]("+link+")") {
 			t.Errorf("%s has no link to %s", index, link)
+		}
+	}
+}
+
+func TestDocumentationListsAllEventTypes(t *testing.T) {
+	row := regexp.MustCompile("(?m)^\\| `type` \\|.*: (.*) \\|$").FindStringSubmatch(handbook(t)["../../docs/monitoring.md"])
+	if row == nil {
+		t.Fatal("docs/monitoring.md has no row for the filter type")
+	}
+	listed := regexp.MustCompile(", | or ").Split(row[1], -1)
+	for number, name := range warrenv1.EventObject_name {
+		if word := strings.ToLower(strings.TrimPrefix(name, "EVENT_OBJECT_")); number != 0 && !slices.Contains(listed, word) {
+			t.Errorf("docs/monitoring.md lacks the event type %s", word)
 		}
 	}
 }
