@@ -99,7 +99,23 @@ func (n *nodes) add(name string) *sharingNode {
 		cancel()
 		<-served
 	})
+	n.awaitListener(addr)
 	return &sharingNode{bench: b, share: share}
+}
+
+// awaitListener waits until a node accepts connections. Serve does not report when it listens.
+func (n *nodes) awaitListener(addr string) {
+	n.t.Helper()
+	for deadline := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
+		connection, err := net.Dial("tcp", net.JoinHostPort(addr, strconv.Itoa(int(n.port))))
+		if err == nil {
+			connection.Close()
+			return
+		}
+		if time.Now().After(deadline) {
+			n.t.Fatal(err)
+		}
+	}
 }
 
 // credentials returns a new certificate of a CA.
