@@ -4,5 +4,6 @@
 // on any machine.
 //
 // The scripts use testscript (github.com/rogpeppe/go-internal). [commands] describes the commands
-// that this package adds. "make e2e RUN=regexp" runs some scripts, "make test" runs all of them.
+// that this package adds. "make e2e RUN=regexp" runs some scripts, "make test" those that
+// test/tests.mk lists, and "make test-all" all of them.
 package e2e

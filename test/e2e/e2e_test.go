@@ -32,6 +32,11 @@ const storiesAtOnce = 3
 
 func TestMain(m *testing.M) {
 	flag.Parse()
+	if why := whySkipped(); why != "" {
+		// Go does not cache the result if no test has run. So each run prints the notice.
+		notify(why)
+		return
+	}
 	given := false
 	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "test.parallel" })
 	if !given {
@@ -61,9 +66,6 @@ func TestEndToEndScripts(t *testing.T) {
 // cancels. The cancellation ends the scripts, and each script then removes its machines.
 func prepare(t *testing.T) (ctx context.Context, binDir string) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("machines are made by root: \"make test\" runs this test as root")
-	}
 	if err := cluster.CheckBinaries(built); err != nil {
 		t.Fatal(err)
 	}

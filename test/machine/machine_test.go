@@ -38,6 +38,9 @@ func newLab(t *testing.T) *machine.Lab {
 	if os.Geteuid() != 0 {
 		t.Skip("machines are made by root: \"make test\" runs this test as root")
 	}
+	if _, err := os.Stat(machine.RootImage()); err != nil {
+		t.Skip("needs the root file system that \"make setup\" builds")
+	}
 	lab, err := machine.NewLab(t.Context(), machine.Options{})
 	if err != nil {
 		t.Fatal(err)
