@@ -21,20 +21,16 @@ PROGRAMS := warren-manager warren-agent warrenctl warren-ingress
 ARCHES   := amd64 arm64
 HOST     := $(shell go env GOARCH)
 
-# Test binaries are compiled by whoever calls make and run as root.
-SUDO      := $(if $(filter 0,$(shell id -u)),,sudo -E env "PATH=$$PATH")
-TEST_EXEC := $(if $(SUDO),-exec 'sudo -E env "PATH=$(PATH)"')
+SUDO := $(if $(filter 0,$(shell id -u)),,sudo -E env "PATH=$$PATH")
 
 # Runs a check beside the stories without slowing them down.
 BACKGROUND := $(CURDIR)/test/background.sh
 
 # Which tests, stories or measurements run.
 RUN = .
-# The seed of the property-based tests. SEED=0 chooses a new one for each run.
-SEED = 1
 
 # Every target is a command, except the files in bin/.
-.PHONY: $(shell sed -n 's/^\([a-z0-9 -]*\):.*/\1/p' Makefile packaging/packages.mk)
+.PHONY: $(shell sed -n 's/^\([a-z0-9 -]*\):.*/\1/p' Makefile packaging/packages.mk test/tests.mk)
 
 ##@ Everyday
 
@@ -82,33 +78,7 @@ demo-rm: ## Remove the cluster that "make demo KEEP=1" left up
 check: bin/golangci-lint ## Lint and test the packages that you changed and those that import them, without root
 	@./tools/check.sh
 
-# Beside the stories, which wait most of the time, runs what does not depend on time.
-test: ## Run all tests, with the race detector, as root (BESIDE=lint lints, too)
-	@WARREN_TEST_DEBIAN=trixie $(MAKE) test-stories RUN='TestInstalledPackages/debian$$'
-	@$(MAKE) test-stories test-worlds packages-lint $(BESIDE)
-	@$(MAKE) test-units
-	@if [ -s build/unstable ]; then sed -n '/^=== Failed/,$$p' build/stories.log; \
-		echo "unstable: these failed, and passed when they were repeated"; cat build/unstable; fi
-
-# A story that fails runs once more, because many stories depend on the speed of a busy machine.
-test-stories: setup test-packages bin/gotestsum bin/pebble
-	@rm -f build/unstable
-	@bin/gotestsum --format pkgname-and-test-fails --rerun-fails=1 --rerun-fails-report=build/unstable \
-		--packages=./test/e2e -- -count=1 -timeout=80m $(TEST_EXEC) -run='$(RUN)' | tee build/stories.log
-
-# Without atexit_sleep_ms, every program with the race detector sleeps a second before it ends.
-# scrypt, which has no goroutines, would be five times as slow with it, and simulated worlds ten times.
-test-units: setup bin/gotestsum
-	@CGO_ENABLED=1 RAPID_SEED=$(SEED) GORACE=atexit_sleep_ms=10 bin/gotestsum \
-		--format pkgname-and-test-fails --format-hide-empty-pkg -- \
-		-race -gcflags=golang.org/x/crypto/scrypt=-race=false -vet=off -timeout 60m $(TEST_EXEC) \
-		$$(go list ./... | grep -v /test/e2e$$)
-
-test-worlds: build
-	@$(BACKGROUND) go test -count 1 -timeout 80m ./internal/manager/simulation -run SmallWorlds
-
-e2e: setup build bin/gotestsum bin/pebble ## Run the end-to-end scripts whose name matches RUN=regexp
-	@bin/gotestsum --format testname -- -count 1 -timeout 20m $(TEST_EXEC) ./test/e2e -run 'TestEndToEndScripts/$(RUN)'
+include test/tests.mk
 
 test-kernel: SETUP := --kernel
 test-kernel: host-packages bin/gotestsum ## Run what needs a kernel of its own (cgroup v2, WireGuard, NFS, CIFS, TPM) in QEMU; RUN=regexp

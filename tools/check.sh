@@ -3,8 +3,7 @@
 # them, and runs the unit tests of these packages. A change is what differs from the point where the
 # branch left main, or on main itself, from the commit before the last one.
 #
-# "make test" runs the tests that are skipped here: those that take many seconds, and those that need
-# root or test machines.
+# "make test" runs the tests that are skipped here: those that need root or test machines.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -40,6 +39,6 @@ run=()
 echo "$(wc -l <<<"$packages") packages"
 # shellcheck disable=SC2086 # one word for each package
 bin/golangci-lint run --allow-serial-runners $packages
-tested=$(sed '/^.\/test\//d; /\/simulation$/d' <<<"$packages")
+tested=$(sed '/^.\/test\//d' <<<"$packages")
 # shellcheck disable=SC2086
-[ -z "$tested" ] || go test -short -vet=off "${run[@]}" $tested | sed '/no test files/d'
+[ -z "$tested" ] || go test -vet=off "${run[@]}" $tested | sed '/no test files/d'

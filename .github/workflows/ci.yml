@@ -14,18 +14,24 @@ concurrency:
 
 jobs:
   ci:
+    name: ${{ matrix.run }}
     strategy:
       fail-fast: false
       matrix:
         run:
-          - .ci/run
+          # Together, the first five are "make test-all".
+          - make test
+          - make test-stories test-debian13
+          - make test-race
+          - make test-simulation
+          - make lint packages-lint
           - make test-kernel
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # the version is taken from the tags
+          fetch-depth: 0 # tests build the packages of released commits
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod

@@ -10,7 +10,10 @@
 // After every commit, the tests check the rules in invariants_test.go: the guarantees that a
 // control plane can keep, and the invariants of the task model (docs/design/task-model.md). When
 // the faults stop, the cluster must reach the state that its services specify, and report this.
-// Then it must write nothing more, and keep nothing of removed services. To run more worlds:
+// Then it must write nothing more, and keep nothing of removed services.
+//
+// By default, the worlds are few and small. "make test-simulation" runs more and larger ones. To
+// run even more worlds:
 //
 //	go test ./internal/manager/simulation -run SmallWorlds -worlds 100000 -timeout 2h
 //

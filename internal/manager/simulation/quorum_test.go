@@ -19,7 +19,7 @@ import (
 
 var (
 	howRead   = flag.String("reads", string(verified), "what managers do before they answer: verified, or leased to see what comes of it")
-	schedules = flag.Int("schedules", someSchedules, "how many schedules of faults to run for each seed")
+	schedules = flag.Int("schedules", 5, "how many schedules of faults to run for each seed")
 )
 
 const (

@@ -31,7 +31,8 @@ import (
 
 var (
 	firstSeed = flag.Uint64("seed", 0, "the first seed to run; 0: the one of every run, so that one run is like another")
-	seeds     = flag.Int("seeds", someSeeds, "how many seeds to run")
+	seeds     = flag.Int("seeds", 3, "how many seeds to run")
+	manyNodes = flag.Int("nodes", 40, "the size of the largest cluster with faults")
 )
 
 // patience limits how long the cluster may take to converge after the faults have stopped: twice
@@ -44,7 +45,7 @@ func TestSimulatedClusterConvergesAfterFaults(t *testing.T) {
 		seed := first + i
 		size := large(20)
 		if i == 0 {
-			size = large(manyNodes)
+			size = large(*manyNodes)
 		}
 		t.Run(fmt.Sprintf("nodes=%d,seed=%d", size.nodes, seed), func(t *testing.T) {
 			began := time.Now()

@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	worlds    = flag.Int("worlds", someWorlds, "how many small worlds to run")
+	worlds    = flag.Int("worlds", 100, "how many small worlds to run")
 	onlyThose = onlyFlag()
 )
 

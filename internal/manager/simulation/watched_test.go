@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"errors"
+	"flag"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,8 +35,10 @@ func (w *world) watchEachOther(silent string) {
 	}
 }
 
+var maxWatching = flag.Int("watching", 30, "the size of the largest cluster whose nodes watch each other")
+
 func TestTasksOfFailedNodeRunElsewhereWithinTwoSeconds(t *testing.T) {
-	for _, nodes := range []int{3, manyNodes, maxWatching} {
+	for _, nodes := range []int{3, *manyNodes, *maxWatching} {
 		t.Run(strconv.Itoa(nodes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1, large(nodes))
