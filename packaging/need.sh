@@ -4,6 +4,7 @@
 #
 #   need.sh COMMAND=PACKAGE...
 set -euo pipefail
+exec 9<"${BASH_SOURCE[0]}" && flock 9 # make calls this script for several targets at a time
 commands=() packages=()
 for pair; do
 	command -v "${pair%=*}" >/dev/null || commands+=("${pair%=*}") packages+=("${pair#*=}")
@@ -23,7 +24,8 @@ if [ "$(id -u)" != 0 ]; then
 fi
 echo "installing ${packages[*]}, which the packages' build needs"
 apt="$sudo env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300"
-if ! output=$($apt update 2>&1 && $apt install -y --no-install-recommends "${packages[@]}" 2>&1); then
+# The update also fails if a repository cannot be reached that has none of these packages.
+if ! output=$(exec 2>&1 9<&-; $apt update; $apt install -y --no-install-recommends "${packages[@]}"); then
 	tail -n 20 <<<"$output" >&2
 	stop "its installation has failed"
 fi

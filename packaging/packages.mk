@@ -12,6 +12,11 @@ install: ARCHES := $(HOST)
 install: packages ## Make the packages for this machine, install them, and make it a cluster
 	@$(SUDO) ./packaging/install.sh dist
 
+PLATFORMS := $(ARCHES:%=linux/%) $(ARCHES:%=darwin/%) $(ARCHES:%=windows/%)
+release: packaged ## Make everything that a release publishes in dist/release (KEY=id of your gpg key)
+	@$(call with-identity,$(VERSION)) KEY='$(KEY)' ./packaging/release.sh build/documents dist/release $(PLATFORMS)
+	@ls -sh1 dist/release/$(VERSION)
+
 apt-repo: ## Make a signed apt repository of dist/ in dist/apt (KEY=id of your gpg key)
 	@./packaging/apt-repo.sh dist dist/apt $(KEY)
 
@@ -23,7 +28,7 @@ dist-lint: setup ## Have the packages in dist/, for all architectures, judged li
 	@VERSION='$(VERSION)' COMMIT='$(COMMIT)' DATE='$(DATE)' ./packaging/rebuild.sh packages dist
 
 # Only one apt-get can run at a time. So in tests, scripts install their tools after the set-up.
-after-setup := $(if $(filter-out packages install release apt-repo,$(MAKECMDGOALS)),setup)
+after-setup := $(if $(filter-out packages packaged install release apt-repo,$(MAKECMDGOALS)),setup)
 
 # The programs with the dashboard, which "build" leaves out on a machine without npm.
 ifneq ($(shell command -v npm),)
@@ -58,17 +63,19 @@ build/apt.done: build/documents.done | $(after-setup)
 
 test-packages: host-packages build/next.done build/apt-0.2.0.done build/apt-0.3.0.done
 
-# To upgrade to: the same source as a later release, which knows one more format of the daemons' data
-# and has one more line in their configuration files.
+# To upgrade to: a release of the same source with a later version, which knows one more format of the
+# daemons' data and has one more line in their configuration files. build/apt-next has both versions.
 FORMATS := github.com/cuemby/warren/internal/dataformat
+NEXT    := v999.0.0
 build/next.done: build/apt.done
-	@$(call compile-programs,$(HOST),build/next/,-X $(IDENTITY).Version=v999.0.0 -X $(FORMATS).manager=4 -X $(FORMATS).agent=2)
-	@rm -rf build/next/documents && cp -r build/documents build/next/documents
-	@for daemon in manager agent ingress; do echo '# The later release says more.' >>build/next/documents/$$daemon.yaml; done
-	@echo 4 >build/next/documents/manager.format && echo 2 >build/next/documents/agent.format
-	@NFPM=bin/nfpm VERSION=v999.0.0 COMMIT_TIME='$(COMMIT_TIME)' ./packaging/build.sh $(HOST) build/next build/next/documents build/next
-	@cp build/packages/*.deb build/next
-	@$(call test-repository,build/next,build/apt-next)
+	@rm -rf build/documents-next && cp -r build/documents build/documents-next
+	@for daemon in manager agent ingress; do echo '# The later release says more.' >>build/documents-next/$$daemon.yaml; done
+	@echo 4 >build/documents-next/manager.format && echo 2 >build/documents-next/agent.format
+	@$(call timed,later release,$(call quietly,$(call with-identity,$(NEXT),-X $(FORMATS).manager=4 -X $(FORMATS).agent=2) \
+		KEY= ./packaging/release.sh build/documents-next build/next linux/$(HOST)))
+	@rm -rf build/apt-next && mkdir -p build/apt-next/pool && cp build/next/$(NEXT)/*.deb build/apt-next/pool
+	@$(call quietly,./packaging/apt-repo.sh build/packages build/apt-next)
+	@./packaging/need.sh dnf=dnf
 	@touch $@
 
 # To upgrade from: the packages of releases. They wait for the programs, whose compiled dependencies
@@ -82,8 +89,14 @@ build/apt-%.done: test/released/packages.sh packaging/apt-repo.sh | build/inputs
 # Compiles the programs if they are for another architecture, and packs them: architecture, folder.
 define build-packages
 	$(if $(filter-out $(HOST),$(1)),$(call compile-programs,$(1),build/bin-$(1)/);) \
-	NFPM=bin/nfpm VERSION='$(VERSION)' COMMIT_TIME='$(COMMIT_TIME)' ./packaging/build.sh $(1) build/bin-$(1) build/documents $(2)
+	$(call with-identity,$(VERSION)) ./packaging/build.sh $(1) build/bin-$(1) build/documents $(2)
 endef
 
-# Makes an apt repository with a temporary key, and prints only errors: packages, repository.
-test-repository = rm -rf $(2); output=$$(./packaging/apt-repo.sh $(1) $(2) 2>&1) || { echo "$$output" >&2; exit 1; }
+# The environment of build.sh and release.sh: version, more flags of the linker.
+with-identity = NFPM=bin/nfpm VERSION='$(1)' COMMIT_TIME='$(COMMIT_TIME)' LDFLAGS='$(LDFLAGS) -X $(IDENTITY).Version=$(1) $(2)'
+
+# Makes a new apt repository with a temporary key: packages, repository.
+test-repository = rm -rf $(2); $(call quietly,./packaging/apt-repo.sh $(1) $(2))
+
+# Runs a command, and prints its output only if it fails.
+quietly = output=$$($(1) 2>&1) || { echo "$$output" >&2; exit 1; }

@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
@@ -26,10 +28,11 @@ const (
 	repository = "../../build/apt"
 )
 
-// "make test-packages" also creates the packages of a later release, for tests of upgrades, and a
-// repository with the packages of both versions.
+// "make test-packages" also creates a later release, as "make release" does, and a repository with
+// the packages of both versions.
 const (
-	packagesOfNext   = "../../build/next"
+	nextRelease      = "../../build/next"
+	packagesOfNext   = nextRelease + "/v999.0.0"
 	repositoryOfNext = "../../build/apt-next"
 )
 
@@ -54,7 +57,9 @@ func TestInstalledPackages(t *testing.T) {
 	})
 	all["release"] = tell(func(s *story, names []string) error { return addRepository(s, repositoryOfNext, names) })
 	all["stored"] = tell(putStoredData)
+	all["publish"] = publishRelease
 	all["rpm"] = runRPM
+	all["dnf"] = runDNF
 	all["ansible"] = runAnsible
 	all["cloud-init"] = runCloudInit
 	testscript.Run(t, testscript.Params{
@@ -86,6 +91,39 @@ func addRepository(s *story, repository string, names []string) error {
 		}
 	}
 	return nil
+}
+
+// publishRelease runs the script command "publish". It serves the later release on the network of
+// the machines. $RELEASES becomes its URL.
+func publishRelease(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) > 0 {
+		ts.Fatalf("%v", errUsage)
+	}
+	if _, err := os.Stat(packagesOfNext); err != nil {
+		ts.Fatalf("run \"make test-packages\" first: %v", err)
+	}
+	s := storyOf(ts)
+	listener, err := s.lab.Listen(s.ctx, "80")
+	ts.Check(err)
+	server := &http.Server{Handler: http.FileServer(http.Dir(nextRelease)), ReadHeaderTimeout: time.Minute}
+	go func() { _ = server.Serve(listener) }() // returns when the server is closed
+	ts.Defer(func() { _ = server.Close() })
+	host, _, _ := strings.Cut(s.lab.Registry(), ":")
+	ts.Setenv("RELEASES", "http://"+host)
+}
+
+// runDNF runs the script command "dnf M ARG...". It runs the host's dnf in the network of machine M,
+// for an empty system in the folder $WORK/system.
+func runDNF(ts *testscript.TestScript, neg bool, args []string) {
+	if len(args) < 2 {
+		ts.Fatalf("%v", errUsage)
+	}
+	m, err := storyOf(ts).machine(args[0])
+	ts.Check(err)
+	dnf := []string{fmt.Sprintf("--net=/proc/%d/ns/net", m.Leader()), "dnf", "--installroot", ts.MkAbs("system"), "--releasever", "1"}
+	if err := ts.Exec("nsenter", append(dnf, args[1:]...)...); (err != nil) != neg {
+		ts.Fatalf("dnf %q: got the error %v", args[1:], err)
+	}
 }
 
 // putStoredData runs the script command "stored RELEASE M". It gives machine M the data of a manager
