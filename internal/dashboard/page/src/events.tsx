@@ -13,6 +13,9 @@ import { Age, Failure, message, Table } from "./ui.tsx";
 // day is the time that the page looks back, in ms. Managers keep the last 10,000 events.
 const day = 24 * 3600 * 1000;
 const maxEvents = 1000;
+// A view may have loaded its object before its stream of events is open. So the stream starts this long
+// before the view, in ms. An event has the time at which its change was proposed, not written.
+const overlap = 10_000;
 
 // useChanges counts the events about a kind of objects. Views of objects that no other stream reports
 // load them again when it changes.
@@ -21,7 +24,8 @@ export function useChanges(object: EventObject): number {
 	useEffect(() => {
 		const abort = new AbortController();
 		(async () => {
-			for await (const m of events.watchEvents({ objects: [object] }, { signal: abort.signal })) {
+			const request = { objects: [object], since: timestampFromMs(now() - overlap) };
+			for await (const m of events.watchEvents(request, { signal: abort.signal })) {
 				if (m.events.length > 0) changes.value++;
 			}
 		})().catch(() => {}); // the page says that the connection was lost

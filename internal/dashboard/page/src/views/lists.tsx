@@ -34,6 +34,7 @@ async function all<P extends { nextPageToken: string }, T>(
 }
 
 export function Stacks() {
+	const ready = allServices.value.map((s) => `${s.id} ${s.progress?.converged}`).join();
 	return (
 		<Page title="Stacks">
 			<Loaded
@@ -43,7 +44,7 @@ export function Stacks() {
 						(p) => p.stacks,
 					)
 				}
-				inputs={[allServices.value.length]}
+				inputs={[ready]}
 			>
 				{(list) => (
 					<Table

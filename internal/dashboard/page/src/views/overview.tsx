@@ -7,7 +7,7 @@ import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import type { NodeSummary, TaskSummary } from "../gen/warren/v1/overview_pb.ts";
 import { RolloutState } from "../gen/warren/v1/service_pb.ts";
 import { nodeState, serviceState, taskState } from "../service.ts";
-import { allNodes, allServices, changing, rollouts, taskCount, tasksByNode, troubled } from "../state.ts";
+import { allNodes, allServices, changing, rollouts, taskCount, tasksByNode, tick, troubled } from "../state.ts";
 import { bytes, count, hue } from "../text.ts";
 import { Badge, Loaded, NodeLink, Notices, Page, Panel, ServiceLink } from "../ui.tsx";
 import { Usage } from "../usage.tsx";
@@ -156,10 +156,11 @@ function drawTask(t: TaskSummary) {
 	);
 }
 
-// Warnings shows what `warrenctl cluster info` warns about.
+// Warnings shows what `warrenctl cluster info` warns about. Its answer changes with the time: a leader
+// needs a while to miss a manager, and no stream reports this.
 function Warnings() {
 	return (
-		<Loaded load={() => clusters.getCluster({})} inputs={[allNodes.value.length, troubled.value.nodes.length]}>
+		<Loaded load={() => clusters.getCluster({})} inputs={[tick.value, troubled.value.nodes.length]}>
 			{(c) => (
 				<>
 					{c.managersReachable < c.managers.length && (

@@ -1,6 +1,6 @@
 // One service or job: tasks, output, revisions, events.
-import { useSignal } from "@preact/signals";
-import { useEffect } from "preact/hooks";
+import { signal } from "@preact/signals";
+import { useMemo } from "preact/hooks";
 import { Link } from "wouter-preact";
 import { Act, may } from "../act.tsx";
 import { services, tasks } from "../api.ts";
@@ -215,12 +215,9 @@ function Revision({ entry, before, service }: { entry: RevisionEntry; before?: R
 }
 
 // useField returns the value of a field. What the user has typed stays until the current value changes.
+// An effect must not reset the field: effects run after the field is shown, when the user may have typed.
 function useField<T>(current: T) {
-	const field = useSignal(current);
-	useEffect(() => {
-		field.value = current;
-	}, [current]);
-	return field;
+	return useMemo(() => signal(current), [current]);
 }
 
 function Actions({ service: s }: { service: ServiceSummary }) {
