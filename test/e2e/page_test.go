@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -33,11 +34,36 @@ const (
 	pictureHeight = 740
 )
 
+// whenChanged calls a function with an argument, and again after each change of the page, until it
+// returns true.
+const whenChanged = `(done, argument) => new Promise(resolve => {
+	const check = () => {
+		if (!done(argument)) return;
+		observer.disconnect();
+		resolve();
+	};
+	const observer = new MutationObserver(check);
+	observer.observe(document, {subtree: true, childList: true, characterData: true, attributes: true});
+	check();
+})`
+
+const shows = `text => document.body?.textContent.includes(text)`
+
 // click finds a button or link and clicks it in one step, because the page may move it at any time.
+// Like a user, it cannot reach what is behind a dialog.
 const click = `text => {
-	const found = [...document.querySelectorAll("button:enabled, a")].find(e => e.innerText.trim() === text);
+	const reachable = (document.querySelector("dialog") ?? document).querySelectorAll("button:enabled, a");
+	const found = [...reachable].find(e => e.innerText.trim() === text);
 	found?.click();
 	return found !== undefined;
+}`
+
+// selectField selects the content of a field, so that typing replaces it.
+const selectField = `name => {
+	const field = document.querySelector("[aria-label=" + name + "]");
+	field?.focus();
+	field?.select();
+	return field !== null && field === document.activeElement;
 }`
 
 // delay makes all further calls of the page slower. The next page that is visited is fast again.
@@ -179,21 +205,18 @@ func (p *page) do(verb, text string) error {
 	case "visit":
 		step = chromedp.Navigate(p.origin + text)
 	case "shows":
-		step = chromedp.PollFunction[chromedp.Void]("text => document.body?.textContent.includes(text)", chromedp.WithPollingArgs(text))
+		step = waitFor(shows, text)
 	case "click":
-		step = chromedp.PollFunction[chromedp.Void](click, chromedp.WithPollingArgs(text))
+		step = waitFor(click, text)
 	case "delay":
 		lasts, err := time.ParseDuration(text)
 		if err != nil {
 			return err
 		}
-		step = chromedp.PollFunction[chromedp.Void](delay, chromedp.WithPollingArgs(lasts.Milliseconds()))
+		step = waitFor(delay, lasts.Milliseconds())
 	case "fill":
 		name, value, _ := strings.Cut(text, " ")
-		field := fmt.Sprintf("[aria-label=%q]", name)
-		step = chromedp.Func(func(ctx context.Context, _ *chromedp.Target) error {
-			return chromedp.Do(ctx, chromedp.SetValue(field, ""), chromedp.SendKeys(field, value))
-		})
+		step = chromedp.Steps(waitFor(selectField, name), insertText(value))
 	case "type":
 		step = typeLine(text)
 	default:
@@ -203,15 +226,33 @@ func (p *page) do(verb, text string) error {
 	if err == nil {
 		return nil
 	}
-	shown, _ := chromedp.Run(p.window, chromedp.Text("body")) // only for the message
+	shown, _ := chromedp.Run(p.window, chromedp.Evaluate[string]("document.body?.innerText")) // only for the message
 	return errors.Join(fmt.Errorf("%s %s: %w", verb, text, err), fmt.Errorf("the page shows:\n%s", shown))
+}
+
+// waitFor waits until a JavaScript function returns true for the argument.
+//
+// It lets the browser choose the current page. chromedp's Poll and its queries look the page up in a
+// table, which another goroutine updates. On a busy machine, the table still has the previous page
+// after Navigate has returned, and they fail with "Cannot find context with specified id".
+func waitFor(function string, argument any) chromedp.Action[chromedp.Void] {
+	encoded, _ := json.Marshal(argument) // texts and numbers can be encoded
+	return chromedp.Evaluate[chromedp.Void](fmt.Sprintf("(%s)(%s, %s)", whenChanged, function, encoded), chromedp.EvalAwaitPromise)
+}
+
+// insertText enters text into the element that has the focus.
+func insertText(text string) chromedp.Action[chromedp.Void] {
+	return chromedp.Func(func(ctx context.Context, t *chromedp.Target) error {
+		_, err := cdp.Call(ctx, t, input.InsertText, input.InsertTextParams{Text: text})
+		return err
+	})
 }
 
 // typeLine types a line and Enter. chromedp.KeyEvent would type everything twice in a terminal, which
 // also listens to the events before a character.
 func typeLine(text string) chromedp.Action[chromedp.Void] {
 	return chromedp.Func(func(ctx context.Context, t *chromedp.Target) error {
-		if _, err := cdp.Call(ctx, t, input.InsertText, input.InsertTextParams{Text: text}); err != nil {
+		if _, err := insertText(text)(ctx, t); err != nil {
 			return err
 		}
 		for _, event := range []input.DispatchKeyEventParams{{Type: "keyDown", Text: "\r"}, {Type: "keyUp"}} {
