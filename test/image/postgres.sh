@@ -3,12 +3,13 @@
 # pgbench, a shell, and the libraries that they need. The tests store real databases with it.
 #
 # It is built once and kept outside the checkout, like the machines' root file system, in which the
-# packages are installed for the purpose.
+# packages are unpacked for the purpose.
 #
 #   postgres.sh          build it where it is missing
 #   postgres.sh --path   print where it is, or would be
 set -euo pipefail
 
+export WARREN_TEST_DEBIAN=bookworm # has PostgreSQL 15
 cache=${WARREN_TEST_CACHE:-/var/cache/warren-test}
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 key=$(cat "${BASH_SOURCE[0]}" "$here/../machine/rootimage.sh" | sha256sum | cut -c1-12)
@@ -29,7 +30,7 @@ flock 9
 work=$(mktemp -d "$cache/building.XXXXXX")
 log=$cache/postgres.log
 trap 'umount -R "$work/root" 2>/dev/null; rm -rf --one-file-system "$work"' EXIT
-echo "building an image with PostgreSQL (a minute, once): $layer"
+echo "building an image with PostgreSQL (once): $layer"
 
 # The layers of an overlay mount cannot be on another overlay, as the cache is in a container.
 mkdir "$work/changes" "$work/root" "$work/image"
@@ -39,20 +40,26 @@ mount -t overlay -o "lowerdir=$root,upperdir=$work/changes/upper,workdir=$work/c
 trap 'umount -R "$work/root" "$work/changes" 2>/dev/null; rm -rf --one-file-system "$work"' EXIT
 cp --remove-destination /etc/resolv.conf "$work/root/etc/resolv.conf"
 [ ! -d /etc/apt/apt.conf.d ] || cp -n /etc/apt/apt.conf.d/* "$work/root/etc/apt/apt.conf.d/"
-printf '#!/bin/sh\nexit 101\n' >"$work/root/usr/sbin/policy-rc.d" # start nothing
-chmod 755 "$work/root/usr/sbin/policy-rc.d"
-if ! chroot "$work/root" sh -ec 'export DEBIAN_FRONTEND=noninteractive
-	apt-get update
-	apt-get install -y --no-install-recommends postgresql-15' >"$log" 2>&1; then
+# The packages are only unpacked. An installation would also fetch LLVM and Perl, and create a
+# database. The root has all other libraries.
+if ! chroot "$work/root" sh -ec 'cd /tmp
+	apt-get -o Acquire::Languages=none update
+	apt-get download postgresql-15 postgresql-client-15 libpq5 libxml2 libicu72
+	for package in *.deb; do dpkg-deb --extract "$package" /; done' >"$log" 2>&1; then
 	tail -n 20 "$log" >&2
-	echo "postgres.sh: installing postgresql-15 failed, see $log" >&2
+	echo "postgres.sh: fetching postgresql-15 failed, see $log" >&2
 	exit 1
 fi
 
 # Copy the programs with their libraries. Without LLVM's library, queries are just not compiled.
 programs="$(cd "$work/root" && ls usr/lib/postgresql/15/bin/{initdb,postgres,psql,pgbench,pg_ctl}) usr/bin/dash usr/bin/cat usr/bin/sleep usr/bin/locale"
 # shellcheck disable=SC2086 # one word for each program
-libraries=$(chroot "$work/root" ldd $(printf '/%s ' $programs) | grep -o '/[^ ]*' | grep -v ':$' | sort -u)
+needed=$(chroot "$work/root" ldd $(printf '/%s ' $programs))
+if grep 'not found' <<<"$needed" >&2; then
+	echo "postgres.sh: add the packages of these libraries to the download" >&2
+	exit 1
+fi
+libraries=$(grep -o '/[^ ]*' <<<"$needed" | grep -v ':$' | sort -u)
 tar -C "$work/root" --exclude='*llvmjit*' --exclude='lib/bitcode' --dereference --hard-dereference -cf - \
 	$programs $(printf '%s\n' "$libraries" | sed 's,^/,,') usr/lib/postgresql/15/lib usr/share/postgresql/15 usr/lib/locale/C.utf8 \
 	usr/share/zoneinfo/UTC | tar -C "$work/image" -xf -
