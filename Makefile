@@ -64,9 +64,11 @@ demo: ## Show a cluster of three machines at work (KEEP=1 leaves it up)
 picture: ## Draw docs/demo.svg, the picture in the README, from a run of the demo
 demo picture: SETUP := --machines
 demo picture: PROGRAMS := warren-manager warren-agent warrenctl
-demo picture: setup build
+demo picture: demo-setup build
 	@$(COMPILE) -o build/demo ./test/demo
 	@$(call timed,demo,$(SUDO) ./build/demo $(if $(KEEP),-keep) $(if $(filter picture,$@),-picture docs/demo.svg))
+demo-setup: setup
+	@$(call timed,database image,$(SUDO) ./test/image/postgres.sh)
 screenshots: ## Take the pictures of the dashboard in the README, from a run of the end-to-end script "browser"
 	@PICTURES=$(CURDIR)/docs $(MAKE) e2e RUN='^browser$$'
 demo-rm: ## Remove the cluster that "make demo KEEP=1" left up

@@ -15,6 +15,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cuemby/warren/test/machine"
 )
 
 // The machines of the demo exist only as long as the process that created them. If the demo's
@@ -62,7 +64,7 @@ func hold(ctx context.Context, programs string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, d.lab.Close()) }()
-	if err := d.tell(ctx, d.start, d.run, d.crash); err != nil {
+	if err := d.tell(ctx); err != nil {
 		return err
 	}
 	if err := os.WriteFile(holderFile, []byte(strconv.Itoa(os.Getpid())), 0o644); err != nil {
@@ -84,12 +86,12 @@ func hold(ctx context.Context, programs string) (err error) {
 
 func (d *demo) sayHowToGoOn() {
 	d.heading("The cluster stays up")
-	fmt.Println("Go to a machine, and use warrenctl there (on m1), or from here:")
-	for _, m := range d.machines {
+	fmt.Println("Go to a machine, and use warrenctl there, or from here:")
+	for _, m := range []*machine.Machine{d.m1, d.m2, d.m3} {
 		fmt.Printf("  sudo nsenter -t %d -a bash   # %s, %s\n", m.Leader(), m.Name(), m.IP())
 	}
-	fmt.Printf("  sudo bin/warrenctl --socket /proc/%d/root/run/warren/manager.sock service ps web\n", d.machines[0].Leader())
-	fmt.Printf("The image is %s. Remove the cluster with:\n  make demo-rm\n", d.image)
+	fmt.Printf("  sudo bin/warrenctl --socket /proc/%d/root/run/warren/manager.sock stack ps shop\n", d.m2.Leader())
+	fmt.Println("Remove the cluster with:\n  make demo-rm")
 }
 
 // leaveTerminal closes the terminal or pipe to which the demo was printed. Otherwise a program that

@@ -1,7 +1,7 @@
 //go:build linux
 
-// Demo shows Warren at work: a cluster of three machines on this computer, a service, a crash, and
-// every command as a user would type it, with its real output. "make demo" runs it.
+// Demo shows Warren at work: a cluster of three machines on this computer, a Compose file with a
+// database, and the loss of a machine. It prints commands with their real output. "make demo" runs it.
 //
 // With the flag -keep, a background process keeps the cluster up until somebody runs the demo with
 // the flag -remove. Start reading at the method `tell` in story.go.

@@ -13,6 +13,8 @@
 //	hello listen-late D    do nothing for the duration D, then serve
 //	hello after-peer PORT HOST:PORT
 //	                       listen on this port, wait until the peer accepts a connection, then serve
+//	hello shop HOST:PORT   serve HTTP on $PORT (8080); POST /orders stores the field "item" in the
+//	                       PostgreSQL server at this address, and answers with all stored items
 //	hello udp PORT         answer UDP packets with the same text as serve
 //	hello grpc PORT        answer the gRPC health checking protocol
 //	hello sink PORT        receive the bytes of "hello send"
@@ -129,6 +131,7 @@ var commands = map[string]func(ctx context.Context, w io.Writer, args []string) 
 	"serve":       serve,
 	"listen-late": listenLate,
 	"after-peer":  serveAfterPeer,
+	"shop":        shop,
 	"udp":         echoPackets,
 	"grpc":        serveGRPC,
 	"sink":        sink,
