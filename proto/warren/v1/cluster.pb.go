@@ -300,8 +300,11 @@ type ClusterSpec struct {
 	// published ports or routes. Programs on the nodes themselves can then not reach the others by name or
 	// virtual address. For clusters with more than 1,000 nodes.
 	OnlyUsedServices bool `protobuf:"varint,19,opt,name=only_used_services,json=onlyUsedServices,proto3" json:"only_used_services,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Where `warrenctl` gets Warren's packages when it adds and upgrades machines. Unset: from the package
+	// repositories that the machines already use.
+	Packages      *PackageSource `protobuf:"bytes,20,opt,name=packages,proto3" json:"packages,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterSpec) Reset() {
@@ -467,6 +470,246 @@ func (x *ClusterSpec) GetOnlyUsedServices() bool {
 	return false
 }
 
+func (x *ClusterSpec) GetPackages() *PackageSource {
+	if x != nil {
+		return x.Packages
+	}
+	return nil
+}
+
+// A source of Warren's packages. The managers only store it. All users who can read the cluster can
+// read it, so it contains no password.
+type PackageSource struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Kind:
+	//
+	//	*PackageSource_Folder
+	//	*PackageSource_Repository
+	//	*PackageSource_Release
+	Kind isPackageSource_Kind `protobuf_oneof:"kind"`
+	// How ssh reaches each machine, such as root@m1, by the hostname of the machine. Upgrades copy the
+	// files of a folder or a release over SSH.
+	SshTargets    map[string]string `protobuf:"bytes,4,rep,name=ssh_targets,json=sshTargets,proto3" json:"ssh_targets,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PackageSource) Reset() {
+	*x = PackageSource{}
+	mi := &file_warren_v1_cluster_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PackageSource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PackageSource) ProtoMessage() {}
+
+func (x *PackageSource) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_cluster_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PackageSource.ProtoReflect.Descriptor instead.
+func (*PackageSource) Descriptor() ([]byte, []int) {
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PackageSource) GetKind() isPackageSource_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return nil
+}
+
+func (x *PackageSource) GetFolder() *PackageFolder {
+	if x != nil {
+		if x, ok := x.Kind.(*PackageSource_Folder); ok {
+			return x.Folder
+		}
+	}
+	return nil
+}
+
+func (x *PackageSource) GetRepository() *PackageRepository {
+	if x != nil {
+		if x, ok := x.Kind.(*PackageSource_Repository); ok {
+			return x.Repository
+		}
+	}
+	return nil
+}
+
+func (x *PackageSource) GetRelease() bool {
+	if x != nil {
+		if x, ok := x.Kind.(*PackageSource_Release); ok {
+			return x.Release
+		}
+	}
+	return false
+}
+
+func (x *PackageSource) GetSshTargets() map[string]string {
+	if x != nil {
+		return x.SshTargets
+	}
+	return nil
+}
+
+type isPackageSource_Kind interface {
+	isPackageSource_Kind()
+}
+
+type PackageSource_Folder struct {
+	// A folder with .deb or .rpm files on the computer of an administrator.
+	Folder *PackageFolder `protobuf:"bytes,1,opt,name=folder,proto3,oneof"`
+}
+
+type PackageSource_Repository struct {
+	// A repository for apt, dnf or zypper.
+	Repository *PackageRepository `protobuf:"bytes,2,opt,name=repository,proto3,oneof"`
+}
+
+type PackageSource_Release struct {
+	// The files that were published with a release.
+	Release bool `protobuf:"varint,3,opt,name=release,proto3,oneof"`
+}
+
+func (*PackageSource_Folder) isPackageSource_Kind() {}
+
+func (*PackageSource_Repository) isPackageSource_Kind() {}
+
+func (*PackageSource_Release) isPackageSource_Kind() {}
+
+// A folder with packages. `warrenctl` uses it only on the same computer, and only while it has the same
+// owner.
+type PackageFolder struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The absolute path.
+	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	// The hostname of the computer.
+	Computer string `protobuf:"bytes,2,opt,name=computer,proto3" json:"computer,omitempty"`
+	// The user id of the folder's owner. 0 on Windows.
+	Owner         uint32 `protobuf:"varint,3,opt,name=owner,proto3" json:"owner,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PackageFolder) Reset() {
+	*x = PackageFolder{}
+	mi := &file_warren_v1_cluster_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PackageFolder) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PackageFolder) ProtoMessage() {}
+
+func (x *PackageFolder) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_cluster_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PackageFolder.ProtoReflect.Descriptor instead.
+func (*PackageFolder) Descriptor() ([]byte, []int) {
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PackageFolder) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *PackageFolder) GetComputer() string {
+	if x != nil {
+		return x.Computer
+	}
+	return ""
+}
+
+func (x *PackageFolder) GetOwner() uint32 {
+	if x != nil {
+		return x.Owner
+	}
+	return 0
+}
+
+// A signed package repository.
+type PackageRepository struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The URL, without a user, a password or a query.
+	Url string `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
+	// The public key that signs the repository, in ASCII armor.
+	Key           string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PackageRepository) Reset() {
+	*x = PackageRepository{}
+	mi := &file_warren_v1_cluster_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PackageRepository) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PackageRepository) ProtoMessage() {}
+
+func (x *PackageRepository) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_cluster_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PackageRepository.ProtoReflect.Descriptor instead.
+func (*PackageRepository) Descriptor() ([]byte, []int) {
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *PackageRepository) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *PackageRepository) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
 // The address at which people open the dashboard, and the identity provider at which they sign in
 // with OpenID Connect.
 type DashboardSettings struct {
@@ -490,7 +733,7 @@ type DashboardSettings struct {
 
 func (x *DashboardSettings) Reset() {
 	*x = DashboardSettings{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[3]
+	mi := &file_warren_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -502,7 +745,7 @@ func (x *DashboardSettings) String() string {
 func (*DashboardSettings) ProtoMessage() {}
 
 func (x *DashboardSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[3]
+	mi := &file_warren_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -515,7 +758,7 @@ func (x *DashboardSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DashboardSettings.ProtoReflect.Descriptor instead.
 func (*DashboardSettings) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DashboardSettings) GetHost() string {
@@ -568,7 +811,7 @@ type StackQuota struct {
 
 func (x *StackQuota) Reset() {
 	*x = StackQuota{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[4]
+	mi := &file_warren_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -580,7 +823,7 @@ func (x *StackQuota) String() string {
 func (*StackQuota) ProtoMessage() {}
 
 func (x *StackQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[4]
+	mi := &file_warren_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -593,7 +836,7 @@ func (x *StackQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StackQuota.ProtoReflect.Descriptor instead.
 func (*StackQuota) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StackQuota) GetNanoCpus() int64 {
@@ -633,7 +876,7 @@ type InitClusterRequest struct {
 
 func (x *InitClusterRequest) Reset() {
 	*x = InitClusterRequest{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[5]
+	mi := &file_warren_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -645,7 +888,7 @@ func (x *InitClusterRequest) String() string {
 func (*InitClusterRequest) ProtoMessage() {}
 
 func (x *InitClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[5]
+	mi := &file_warren_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -658,7 +901,7 @@ func (x *InitClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitClusterRequest.ProtoReflect.Descriptor instead.
 func (*InitClusterRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *InitClusterRequest) GetSpec() *ClusterSpec {
@@ -696,7 +939,7 @@ type InitClusterResponse struct {
 
 func (x *InitClusterResponse) Reset() {
 	*x = InitClusterResponse{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[6]
+	mi := &file_warren_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -708,7 +951,7 @@ func (x *InitClusterResponse) String() string {
 func (*InitClusterResponse) ProtoMessage() {}
 
 func (x *InitClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[6]
+	mi := &file_warren_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -721,7 +964,7 @@ func (x *InitClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitClusterResponse.ProtoReflect.Descriptor instead.
 func (*InitClusterResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *InitClusterResponse) GetCluster() *Cluster {
@@ -753,7 +996,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[7]
+	mi := &file_warren_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -765,7 +1008,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[7]
+	mi := &file_warren_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -778,7 +1021,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 type GetClusterResponse struct {
@@ -810,7 +1053,7 @@ type GetClusterResponse struct {
 
 func (x *GetClusterResponse) Reset() {
 	*x = GetClusterResponse{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[8]
+	mi := &file_warren_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -822,7 +1065,7 @@ func (x *GetClusterResponse) String() string {
 func (*GetClusterResponse) ProtoMessage() {}
 
 func (x *GetClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[8]
+	mi := &file_warren_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -835,7 +1078,7 @@ func (x *GetClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterResponse.ProtoReflect.Descriptor instead.
 func (*GetClusterResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetClusterResponse) GetCluster() *Cluster {
@@ -939,7 +1182,7 @@ type Manager struct {
 
 func (x *Manager) Reset() {
 	*x = Manager{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[9]
+	mi := &file_warren_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -951,7 +1194,7 @@ func (x *Manager) String() string {
 func (*Manager) ProtoMessage() {}
 
 func (x *Manager) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[9]
+	mi := &file_warren_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -964,7 +1207,7 @@ func (x *Manager) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Manager.ProtoReflect.Descriptor instead.
 func (*Manager) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Manager) GetId() string {
@@ -1042,7 +1285,7 @@ type UpdateClusterRequest struct {
 
 func (x *UpdateClusterRequest) Reset() {
 	*x = UpdateClusterRequest{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[10]
+	mi := &file_warren_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1054,7 +1297,7 @@ func (x *UpdateClusterRequest) String() string {
 func (*UpdateClusterRequest) ProtoMessage() {}
 
 func (x *UpdateClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[10]
+	mi := &file_warren_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1067,7 +1310,7 @@ func (x *UpdateClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateClusterRequest.ProtoReflect.Descriptor instead.
 func (*UpdateClusterRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UpdateClusterRequest) GetSpec() *ClusterSpec {
@@ -1107,7 +1350,7 @@ type UpdateClusterResponse struct {
 
 func (x *UpdateClusterResponse) Reset() {
 	*x = UpdateClusterResponse{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[11]
+	mi := &file_warren_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1119,7 +1362,7 @@ func (x *UpdateClusterResponse) String() string {
 func (*UpdateClusterResponse) ProtoMessage() {}
 
 func (x *UpdateClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[11]
+	mi := &file_warren_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1132,7 +1375,7 @@ func (x *UpdateClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateClusterResponse.ProtoReflect.Descriptor instead.
 func (*UpdateClusterResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UpdateClusterResponse) GetCluster() *Cluster {
@@ -1150,7 +1393,7 @@ type GetVersionRequest struct {
 
 func (x *GetVersionRequest) Reset() {
 	*x = GetVersionRequest{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[12]
+	mi := &file_warren_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1162,7 +1405,7 @@ func (x *GetVersionRequest) String() string {
 func (*GetVersionRequest) ProtoMessage() {}
 
 func (x *GetVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[12]
+	mi := &file_warren_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1175,7 +1418,7 @@ func (x *GetVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVersionRequest.ProtoReflect.Descriptor instead.
 func (*GetVersionRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 type GetVersionResponse struct {
@@ -1196,7 +1439,7 @@ type GetVersionResponse struct {
 
 func (x *GetVersionResponse) Reset() {
 	*x = GetVersionResponse{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[13]
+	mi := &file_warren_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1451,7 @@ func (x *GetVersionResponse) String() string {
 func (*GetVersionResponse) ProtoMessage() {}
 
 func (x *GetVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[13]
+	mi := &file_warren_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1464,7 @@ func (x *GetVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVersionResponse.ProtoReflect.Descriptor instead.
 func (*GetVersionResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetVersionResponse) GetVersion() string {
@@ -1267,7 +1510,7 @@ type BackupClusterRequest struct {
 
 func (x *BackupClusterRequest) Reset() {
 	*x = BackupClusterRequest{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[14]
+	mi := &file_warren_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1279,7 +1522,7 @@ func (x *BackupClusterRequest) String() string {
 func (*BackupClusterRequest) ProtoMessage() {}
 
 func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[14]
+	mi := &file_warren_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1292,7 +1535,7 @@ func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterRequest.ProtoReflect.Descriptor instead.
 func (*BackupClusterRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 type BackupClusterResponse struct {
@@ -1306,7 +1549,7 @@ type BackupClusterResponse struct {
 
 func (x *BackupClusterResponse) Reset() {
 	*x = BackupClusterResponse{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[15]
+	mi := &file_warren_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1318,7 +1561,7 @@ func (x *BackupClusterResponse) String() string {
 func (*BackupClusterResponse) ProtoMessage() {}
 
 func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[15]
+	mi := &file_warren_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1331,7 +1574,7 @@ func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterResponse.ProtoReflect.Descriptor instead.
 func (*BackupClusterResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *BackupClusterResponse) GetPiece() []byte {
@@ -1361,7 +1604,7 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x03 \x01(\x04R\n" +
-	"generation\"\x8c\n" +
+	"generation\"\xc2\n" +
 	"\n" +
 	"\vClusterSpec\x12B\n" +
 	"\x04name\x18\x01 \x01(\tB.\xbaH+\xd8\x01\x01r&2$^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$R\x04name\x12[\n" +
@@ -1385,11 +1628,32 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\x06alerts\x18\x10 \x03(\v2\x18.warren.v1.AlertReceiverB\b\xbaH\x05\x92\x01\x02\x102R\x06alerts\x12:\n" +
 	"\tdashboard\x18\x11 \x01(\v2\x1c.warren.v1.DashboardSettingsR\tdashboard\x12*\n" +
 	"\x11image_space_bytes\x18\x12 \x01(\x04R\x0fimageSpaceBytes\x12,\n" +
-	"\x12only_used_services\x18\x13 \x01(\bR\x10onlyUsedServices\x1aU\n" +
+	"\x12only_used_services\x18\x13 \x01(\bR\x10onlyUsedServices\x124\n" +
+	"\bpackages\x18\x14 \x01(\v2\x18.warren.v1.PackageSourceR\bpackages\x1aU\n" +
 	"\x10StackQuotasEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
 	"\x05value\x18\x02 \x01(\v2\x15.warren.v1.StackQuotaR\x05value:\x028\x01B\x0f\n" +
-	"\r_task_history\"\xd0\x02\n" +
+	"\r_task_history\"\xda\x02\n" +
+	"\rPackageSource\x122\n" +
+	"\x06folder\x18\x01 \x01(\v2\x18.warren.v1.PackageFolderH\x00R\x06folder\x12>\n" +
+	"\n" +
+	"repository\x18\x02 \x01(\v2\x1c.warren.v1.PackageRepositoryH\x00R\n" +
+	"repository\x12#\n" +
+	"\arelease\x18\x03 \x01(\bB\a\xbaH\x04j\x02\b\x01H\x00R\arelease\x12b\n" +
+	"\vssh_targets\x18\x04 \x03(\v2(.warren.v1.PackageSource.SshTargetsEntryB\x17\xbaH\x14\x9a\x01\x11\x10\x90N\"\x05r\x03\x18\xfd\x01*\x05r\x03\x18\x80\x04R\n" +
+	"sshTargets\x1a=\n" +
+	"\x0fSshTargetsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\r\n" +
+	"\x04kind\x12\x05\xbaH\x02\b\x01\"k\n" +
+	"\rPackageFolder\x12\x1e\n" +
+	"\x04path\x18\x01 \x01(\tB\n" +
+	"\xbaH\ar\x05\x10\x01\x18\x80 R\x04path\x12$\n" +
+	"\bcomputer\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\bcomputer\x12\x14\n" +
+	"\x05owner\x18\x03 \x01(\rR\x05owner\"|\n" +
+	"\x11PackageRepository\x12H\n" +
+	"\x03url\x18\x01 \x01(\tB6\xbaH3r1\x18\x80\x102,^[a-z][a-z0-9+.-]*://[^@/?#\\s]*(/[^?#\\s]*)?$R\x03url\x12\x1d\n" +
+	"\x03key\x18\x02 \x01(\tB\v\xbaH\br\x06\x10\x01\x18\x80\x80\x04R\x03key\"\xd0\x02\n" +
 	"\x11DashboardSettings\x12\x1c\n" +
 	"\x04host\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04host\x12 \n" +
 	"\x06issuer\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\x06issuer\x12%\n" +
@@ -1491,76 +1755,84 @@ func file_warren_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_warren_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_warren_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_warren_v1_cluster_proto_goTypes = []any{
 	(SecretsOnNodes)(0),           // 0: warren.v1.SecretsOnNodes
 	(*Cluster)(nil),               // 1: warren.v1.Cluster
 	(*WebKeys)(nil),               // 2: warren.v1.WebKeys
 	(*ClusterSpec)(nil),           // 3: warren.v1.ClusterSpec
-	(*DashboardSettings)(nil),     // 4: warren.v1.DashboardSettings
-	(*StackQuota)(nil),            // 5: warren.v1.StackQuota
-	(*InitClusterRequest)(nil),    // 6: warren.v1.InitClusterRequest
-	(*InitClusterResponse)(nil),   // 7: warren.v1.InitClusterResponse
-	(*GetClusterRequest)(nil),     // 8: warren.v1.GetClusterRequest
-	(*GetClusterResponse)(nil),    // 9: warren.v1.GetClusterResponse
-	(*Manager)(nil),               // 10: warren.v1.Manager
-	(*UpdateClusterRequest)(nil),  // 11: warren.v1.UpdateClusterRequest
-	(*UpdateClusterResponse)(nil), // 12: warren.v1.UpdateClusterResponse
-	(*GetVersionRequest)(nil),     // 13: warren.v1.GetVersionRequest
-	(*GetVersionResponse)(nil),    // 14: warren.v1.GetVersionResponse
-	(*BackupClusterRequest)(nil),  // 15: warren.v1.BackupClusterRequest
-	(*BackupClusterResponse)(nil), // 16: warren.v1.BackupClusterResponse
-	nil,                           // 17: warren.v1.ClusterSpec.StackQuotasEntry
-	nil,                           // 18: warren.v1.DashboardSettings.RolesEntry
-	(*Meta)(nil),                  // 19: warren.v1.Meta
-	(*AlertState)(nil),            // 20: warren.v1.AlertState
-	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
-	(*ClusterNetwork)(nil),        // 22: warren.v1.ClusterNetwork
-	(*AcmeSettings)(nil),          // 23: warren.v1.AcmeSettings
-	(*AlertReceiver)(nil),         // 24: warren.v1.AlertReceiver
-	(*timestamppb.Timestamp)(nil), // 25: google.protobuf.Timestamp
-	(Role)(0),                     // 26: warren.v1.Role
+	(*PackageSource)(nil),         // 4: warren.v1.PackageSource
+	(*PackageFolder)(nil),         // 5: warren.v1.PackageFolder
+	(*PackageRepository)(nil),     // 6: warren.v1.PackageRepository
+	(*DashboardSettings)(nil),     // 7: warren.v1.DashboardSettings
+	(*StackQuota)(nil),            // 8: warren.v1.StackQuota
+	(*InitClusterRequest)(nil),    // 9: warren.v1.InitClusterRequest
+	(*InitClusterResponse)(nil),   // 10: warren.v1.InitClusterResponse
+	(*GetClusterRequest)(nil),     // 11: warren.v1.GetClusterRequest
+	(*GetClusterResponse)(nil),    // 12: warren.v1.GetClusterResponse
+	(*Manager)(nil),               // 13: warren.v1.Manager
+	(*UpdateClusterRequest)(nil),  // 14: warren.v1.UpdateClusterRequest
+	(*UpdateClusterResponse)(nil), // 15: warren.v1.UpdateClusterResponse
+	(*GetVersionRequest)(nil),     // 16: warren.v1.GetVersionRequest
+	(*GetVersionResponse)(nil),    // 17: warren.v1.GetVersionResponse
+	(*BackupClusterRequest)(nil),  // 18: warren.v1.BackupClusterRequest
+	(*BackupClusterResponse)(nil), // 19: warren.v1.BackupClusterResponse
+	nil,                           // 20: warren.v1.ClusterSpec.StackQuotasEntry
+	nil,                           // 21: warren.v1.PackageSource.SshTargetsEntry
+	nil,                           // 22: warren.v1.DashboardSettings.RolesEntry
+	(*Meta)(nil),                  // 23: warren.v1.Meta
+	(*AlertState)(nil),            // 24: warren.v1.AlertState
+	(*durationpb.Duration)(nil),   // 25: google.protobuf.Duration
+	(*ClusterNetwork)(nil),        // 26: warren.v1.ClusterNetwork
+	(*AcmeSettings)(nil),          // 27: warren.v1.AcmeSettings
+	(*AlertReceiver)(nil),         // 28: warren.v1.AlertReceiver
+	(*timestamppb.Timestamp)(nil), // 29: google.protobuf.Timestamp
+	(Role)(0),                     // 30: warren.v1.Role
 }
 var file_warren_v1_cluster_proto_depIdxs = []int32{
-	19, // 0: warren.v1.Cluster.meta:type_name -> warren.v1.Meta
+	23, // 0: warren.v1.Cluster.meta:type_name -> warren.v1.Meta
 	3,  // 1: warren.v1.Cluster.spec:type_name -> warren.v1.ClusterSpec
 	2,  // 2: warren.v1.Cluster.web_keys:type_name -> warren.v1.WebKeys
-	20, // 3: warren.v1.Cluster.alerts:type_name -> warren.v1.AlertState
-	21, // 4: warren.v1.ClusterSpec.heartbeat_interval:type_name -> google.protobuf.Duration
-	21, // 5: warren.v1.ClusterSpec.node_grace:type_name -> google.protobuf.Duration
-	21, // 6: warren.v1.ClusterSpec.restart_grace:type_name -> google.protobuf.Duration
-	21, // 7: warren.v1.ClusterSpec.certificate_life:type_name -> google.protobuf.Duration
-	22, // 8: warren.v1.ClusterSpec.network:type_name -> warren.v1.ClusterNetwork
+	24, // 3: warren.v1.Cluster.alerts:type_name -> warren.v1.AlertState
+	25, // 4: warren.v1.ClusterSpec.heartbeat_interval:type_name -> google.protobuf.Duration
+	25, // 5: warren.v1.ClusterSpec.node_grace:type_name -> google.protobuf.Duration
+	25, // 6: warren.v1.ClusterSpec.restart_grace:type_name -> google.protobuf.Duration
+	25, // 7: warren.v1.ClusterSpec.certificate_life:type_name -> google.protobuf.Duration
+	26, // 8: warren.v1.ClusterSpec.network:type_name -> warren.v1.ClusterNetwork
 	0,  // 9: warren.v1.ClusterSpec.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
-	23, // 10: warren.v1.ClusterSpec.acme:type_name -> warren.v1.AcmeSettings
-	17, // 11: warren.v1.ClusterSpec.stack_quotas:type_name -> warren.v1.ClusterSpec.StackQuotasEntry
-	24, // 12: warren.v1.ClusterSpec.alerts:type_name -> warren.v1.AlertReceiver
-	4,  // 13: warren.v1.ClusterSpec.dashboard:type_name -> warren.v1.DashboardSettings
-	18, // 14: warren.v1.DashboardSettings.roles:type_name -> warren.v1.DashboardSettings.RolesEntry
-	3,  // 15: warren.v1.InitClusterRequest.spec:type_name -> warren.v1.ClusterSpec
-	1,  // 16: warren.v1.InitClusterResponse.cluster:type_name -> warren.v1.Cluster
-	1,  // 17: warren.v1.GetClusterResponse.cluster:type_name -> warren.v1.Cluster
-	10, // 18: warren.v1.GetClusterResponse.managers:type_name -> warren.v1.Manager
-	25, // 19: warren.v1.Manager.certificate_expires_at:type_name -> google.protobuf.Timestamp
-	3,  // 20: warren.v1.UpdateClusterRequest.spec:type_name -> warren.v1.ClusterSpec
-	1,  // 21: warren.v1.UpdateClusterResponse.cluster:type_name -> warren.v1.Cluster
-	5,  // 22: warren.v1.ClusterSpec.StackQuotasEntry.value:type_name -> warren.v1.StackQuota
-	26, // 23: warren.v1.DashboardSettings.RolesEntry.value:type_name -> warren.v1.Role
-	6,  // 24: warren.v1.ClusterService.InitCluster:input_type -> warren.v1.InitClusterRequest
-	8,  // 25: warren.v1.ClusterService.GetCluster:input_type -> warren.v1.GetClusterRequest
-	11, // 26: warren.v1.ClusterService.UpdateCluster:input_type -> warren.v1.UpdateClusterRequest
-	15, // 27: warren.v1.ClusterService.BackupCluster:input_type -> warren.v1.BackupClusterRequest
-	13, // 28: warren.v1.ClusterService.GetVersion:input_type -> warren.v1.GetVersionRequest
-	7,  // 29: warren.v1.ClusterService.InitCluster:output_type -> warren.v1.InitClusterResponse
-	9,  // 30: warren.v1.ClusterService.GetCluster:output_type -> warren.v1.GetClusterResponse
-	12, // 31: warren.v1.ClusterService.UpdateCluster:output_type -> warren.v1.UpdateClusterResponse
-	16, // 32: warren.v1.ClusterService.BackupCluster:output_type -> warren.v1.BackupClusterResponse
-	14, // 33: warren.v1.ClusterService.GetVersion:output_type -> warren.v1.GetVersionResponse
-	29, // [29:34] is the sub-list for method output_type
-	24, // [24:29] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	27, // 10: warren.v1.ClusterSpec.acme:type_name -> warren.v1.AcmeSettings
+	20, // 11: warren.v1.ClusterSpec.stack_quotas:type_name -> warren.v1.ClusterSpec.StackQuotasEntry
+	28, // 12: warren.v1.ClusterSpec.alerts:type_name -> warren.v1.AlertReceiver
+	7,  // 13: warren.v1.ClusterSpec.dashboard:type_name -> warren.v1.DashboardSettings
+	4,  // 14: warren.v1.ClusterSpec.packages:type_name -> warren.v1.PackageSource
+	5,  // 15: warren.v1.PackageSource.folder:type_name -> warren.v1.PackageFolder
+	6,  // 16: warren.v1.PackageSource.repository:type_name -> warren.v1.PackageRepository
+	21, // 17: warren.v1.PackageSource.ssh_targets:type_name -> warren.v1.PackageSource.SshTargetsEntry
+	22, // 18: warren.v1.DashboardSettings.roles:type_name -> warren.v1.DashboardSettings.RolesEntry
+	3,  // 19: warren.v1.InitClusterRequest.spec:type_name -> warren.v1.ClusterSpec
+	1,  // 20: warren.v1.InitClusterResponse.cluster:type_name -> warren.v1.Cluster
+	1,  // 21: warren.v1.GetClusterResponse.cluster:type_name -> warren.v1.Cluster
+	13, // 22: warren.v1.GetClusterResponse.managers:type_name -> warren.v1.Manager
+	29, // 23: warren.v1.Manager.certificate_expires_at:type_name -> google.protobuf.Timestamp
+	3,  // 24: warren.v1.UpdateClusterRequest.spec:type_name -> warren.v1.ClusterSpec
+	1,  // 25: warren.v1.UpdateClusterResponse.cluster:type_name -> warren.v1.Cluster
+	8,  // 26: warren.v1.ClusterSpec.StackQuotasEntry.value:type_name -> warren.v1.StackQuota
+	30, // 27: warren.v1.DashboardSettings.RolesEntry.value:type_name -> warren.v1.Role
+	9,  // 28: warren.v1.ClusterService.InitCluster:input_type -> warren.v1.InitClusterRequest
+	11, // 29: warren.v1.ClusterService.GetCluster:input_type -> warren.v1.GetClusterRequest
+	14, // 30: warren.v1.ClusterService.UpdateCluster:input_type -> warren.v1.UpdateClusterRequest
+	18, // 31: warren.v1.ClusterService.BackupCluster:input_type -> warren.v1.BackupClusterRequest
+	16, // 32: warren.v1.ClusterService.GetVersion:input_type -> warren.v1.GetVersionRequest
+	10, // 33: warren.v1.ClusterService.InitCluster:output_type -> warren.v1.InitClusterResponse
+	12, // 34: warren.v1.ClusterService.GetCluster:output_type -> warren.v1.GetClusterResponse
+	15, // 35: warren.v1.ClusterService.UpdateCluster:output_type -> warren.v1.UpdateClusterResponse
+	19, // 36: warren.v1.ClusterService.BackupCluster:output_type -> warren.v1.BackupClusterResponse
+	17, // 37: warren.v1.ClusterService.GetVersion:output_type -> warren.v1.GetVersionResponse
+	33, // [33:38] is the sub-list for method output_type
+	28, // [28:33] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_cluster_proto_init() }
@@ -1574,13 +1846,18 @@ func file_warren_v1_cluster_proto_init() {
 	file_warren_v1_network_proto_init()
 	file_warren_v1_route_proto_init()
 	file_warren_v1_cluster_proto_msgTypes[2].OneofWrappers = []any{}
+	file_warren_v1_cluster_proto_msgTypes[3].OneofWrappers = []any{
+		(*PackageSource_Folder)(nil),
+		(*PackageSource_Repository)(nil),
+		(*PackageSource_Release)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_cluster_proto_rawDesc), len(file_warren_v1_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

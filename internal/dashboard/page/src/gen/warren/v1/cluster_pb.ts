@@ -22,7 +22,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/cluster.proto.
  */
 export const file_warren_v1_cluster: GenFile = /*@__PURE__*/
-  fileDesc("Chd3YXJyZW4vdjEvY2x1c3Rlci5wcm90bxIJd2FycmVuLnYxItkBCgdDbHVzdGVyEh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRIkCgRzcGVjGAIgASgLMhYud2FycmVuLnYxLkNsdXN0ZXJTcGVjEg4KBmZvcm1hdBgDIAEoDRIkCgh3ZWJfa2V5cxgEIAEoCzISLndhcnJlbi52MS5XZWJLZXlzEhQKDGFnZW50X2Zvcm1hdBgFIAEoDRIWCg5mb3JtYXRfdmVyc2lvbhgGIAEoCRIlCgZhbGVydHMYByABKAsyFS53YXJyZW4udjEuQWxlcnRTdGF0ZSJACgdXZWJLZXlzEhIKCnJlc3RyaWN0ZWQYASABKAgSDQoFbm9kZXMYAiADKAkSEgoKZ2VuZXJhdGlvbhgDIAEoBCK5BgoLQ2x1c3RlclNwZWMSDAoEbmFtZRgBIAEoCRI1ChJoZWFydGJlYXRfaW50ZXJ2YWwYAiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SLQoKbm9kZV9ncmFjZRgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIwCg1yZXN0YXJ0X2dyYWNlGAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEhkKDHRhc2tfaGlzdG9yeRgFIAEoDUgAiAEBEjMKEGNlcnRpZmljYXRlX2xpZmUYBiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SEAoIYXV0b2xvY2sYByABKAgSKgoHbmV0d29yaxgIIAEoCzIZLndhcnJlbi52MS5DbHVzdGVyTmV0d29yaxIzChBzZWNyZXRzX29uX25vZGVzGAkgASgOMhkud2FycmVuLnYxLlNlY3JldHNPbk5vZGVzEhkKEWZvcmJpZF9wcml2aWxlZ2VkGAogASgIEiUKBGFjbWUYCyABKAsyFy53YXJyZW4udjEuQWNtZVNldHRpbmdzEhcKD3RydXN0ZWRfcHJveGllcxgMIAMoCRIbChNyZXNlcnZlX2hvc3RfYWNjZXNzGA0gASgIEj0KDHN0YWNrX3F1b3RhcxgOIAMoCzInLndhcnJlbi52MS5DbHVzdGVyU3BlYy5TdGFja1F1b3Rhc0VudHJ5EhwKFHJlZnVzZV9leHBpcmVkX25vZGVzGA8gASgIEigKBmFsZXJ0cxgQIAMoCzIYLndhcnJlbi52MS5BbGVydFJlY2VpdmVyEi8KCWRhc2hib2FyZBgRIAEoCzIcLndhcnJlbi52MS5EYXNoYm9hcmRTZXR0aW5ncxIZChFpbWFnZV9zcGFjZV9ieXRlcxgSIAEoBBIaChJvbmx5X3VzZWRfc2VydmljZXMYEyABKAgaSQoQU3RhY2tRdW90YXNFbnRyeRILCgNrZXkYASABKAkSJAoFdmFsdWUYAiABKAsyFS53YXJyZW4udjEuU3RhY2tRdW90YToCOAFCDwoNX3Rhc2tfaGlzdG9yeSLRAQoRRGFzaGJvYXJkU2V0dGluZ3MSDAoEaG9zdBgBIAEoCRIOCgZpc3N1ZXIYAiABKAkSEQoJY2xpZW50X2lkGAMgASgJEhQKDGdyb3Vwc19jbGFpbRgEIAEoCRI2CgVyb2xlcxgFIAMoCzInLndhcnJlbi52MS5EYXNoYm9hcmRTZXR0aW5ncy5Sb2xlc0VudHJ5Gj0KClJvbGVzRW50cnkSCwoDa2V5GAEgASgJEh4KBXZhbHVlGAIgASgOMg8ud2FycmVuLnYxLlJvbGU6AjgBIkQKClN0YWNrUXVvdGESEQoJbmFub19jcHVzGAEgASgDEhQKDG1lbW9yeV9ieXRlcxgCIAEoAxINCgV0YXNrcxgDIAEoDSJnChJJbml0Q2x1c3RlclJlcXVlc3QSJAoEc3BlYxgBIAEoCzIWLndhcnJlbi52MS5DbHVzdGVyU3BlYxIWCg5hZHZlcnRpc2VfYWRkchgCIAEoCRITCgtsaXN0ZW5fYWRkchgDIAEoCSJnChNJbml0Q2x1c3RlclJlc3BvbnNlEiMKB2NsdXN0ZXIYASABKAsyEi53YXJyZW4udjEuQ2x1c3RlchISCgphZ2VudF9hZGRyGAIgASgJEhcKCnVubG9ja19rZXkYAyABKAlCA4ABASITChFHZXRDbHVzdGVyUmVxdWVzdCKQAgoSR2V0Q2x1c3RlclJlc3BvbnNlEiMKB2NsdXN0ZXIYASABKAsyEi53YXJyZW4udjEuQ2x1c3RlchIkCghtYW5hZ2VycxgCIAMoCzISLndhcnJlbi52MS5NYW5hZ2VyEg0KBW5vZGVzGAMgASgNEhMKC25vZGVzX3JlYWR5GAQgASgNEhAKCHNlcnZpY2VzGAUgASgNEg0KBXRhc2tzGAYgASgNEg4KBnF1b3J1bRgHIAEoDRIaChJtYW5hZ2Vyc19yZWFjaGFibGUYCCABKA0SEwoLY2Ffcm90YXRpb24YCSABKAgSDwoHbm90aWNlcxgKIAMoCRIYChBmb3JtYXRzX3dhaXRfZm9yGAsgAygJIrQBCgdNYW5hZ2VyEgoKAmlkGAEgASgJEgwKBGFkZHIYAiABKAkSDgoGbGVhZGVyGAMgASgIEhAKCGhvc3RuYW1lGAQgASgJEg8KB3ZlcnNpb24YBSABKAkSDQoFdm90ZXIYBiABKAgSEQoJcmVhY2hhYmxlGAcgASgIEjoKFmNlcnRpZmljYXRlX2V4cGlyZXNfYXQYCCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wIokBChRVcGRhdGVDbHVzdGVyUmVxdWVzdBIkCgRzcGVjGAEgASgLMhYud2FycmVuLnYxLkNsdXN0ZXJTcGVjEg8KB3ZlcnNpb24YAiABKAQSGQoMYWNtZV9lYWJfa2V5GAMgASgMQgOAAQESHwoSb2lkY19jbGllbnRfc2VjcmV0GAQgASgMQgOAAQEiPAoVVXBkYXRlQ2x1c3RlclJlc3BvbnNlEiMKB2NsdXN0ZXIYASABKAsyEi53YXJyZW4udjEuQ2x1c3RlciITChFHZXRWZXJzaW9uUmVxdWVzdCJwChJHZXRWZXJzaW9uUmVzcG9uc2USDwoHdmVyc2lvbhgBIAEoCRIOCgZjb21taXQYAiABKAkSEgoKZ29fdmVyc2lvbhgDIAEoCRIQCghwbGF0Zm9ybRgEIAEoCRITCgtpbml0aWFsaXplZBgFIAEoCCIWChRCYWNrdXBDbHVzdGVyUmVxdWVzdCImChVCYWNrdXBDbHVzdGVyUmVzcG9uc2USDQoFcGllY2UYASABKAwqbwoOU2VjcmV0c09uTm9kZXMSIAocU0VDUkVUU19PTl9OT0RFU19VTlNQRUNJRklFRBAAEhsKF1NFQ1JFVFNfT05fTk9ERVNfTUVNT1JZEAESHgoaU0VDUkVUU19PTl9OT0RFU19FTkNSWVBURUQQAjLmAwoOQ2x1c3RlclNlcnZpY2USXQoLSW5pdENsdXN0ZXISHS53YXJyZW4udjEuSW5pdENsdXN0ZXJSZXF1ZXN0Gh4ud2FycmVuLnYxLkluaXRDbHVzdGVyUmVzcG9uc2UiD8qlGQsKAQMQARgBIAEoARJXCgpHZXRDbHVzdGVyEhwud2FycmVuLnYxLkdldENsdXN0ZXJSZXF1ZXN0Gh0ud2FycmVuLnYxLkdldENsdXN0ZXJSZXNwb25zZSIMkAIByqUZBQoDAQIDEl0KDVVwZGF0ZUNsdXN0ZXISHy53YXJyZW4udjEuVXBkYXRlQ2x1c3RlclJlcXVlc3QaIC53YXJyZW4udjEuVXBkYXRlQ2x1c3RlclJlc3BvbnNlIgnKpRkFCgEDGAESXwoNQmFja3VwQ2x1c3RlchIfLndhcnJlbi52MS5CYWNrdXBDbHVzdGVyUmVxdWVzdBogLndhcnJlbi52MS5CYWNrdXBDbHVzdGVyUmVzcG9uc2UiCcqlGQUKAQMYATABElwKCkdldFZlcnNpb24SHC53YXJyZW4udjEuR2V0VmVyc2lvblJlcXVlc3QaHS53YXJyZW4udjEuR2V0VmVyc2lvblJlc3BvbnNlIhHKpRkNCgcBAgMEBQcIEAEgAUIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_alert, file_warren_v1_meta, file_warren_v1_network, file_warren_v1_route]);
+  fileDesc("Chd3YXJyZW4vdjEvY2x1c3Rlci5wcm90bxIJd2FycmVuLnYxItkBCgdDbHVzdGVyEh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRIkCgRzcGVjGAIgASgLMhYud2FycmVuLnYxLkNsdXN0ZXJTcGVjEg4KBmZvcm1hdBgDIAEoDRIkCgh3ZWJfa2V5cxgEIAEoCzISLndhcnJlbi52MS5XZWJLZXlzEhQKDGFnZW50X2Zvcm1hdBgFIAEoDRIWCg5mb3JtYXRfdmVyc2lvbhgGIAEoCRIlCgZhbGVydHMYByABKAsyFS53YXJyZW4udjEuQWxlcnRTdGF0ZSJACgdXZWJLZXlzEhIKCnJlc3RyaWN0ZWQYASABKAgSDQoFbm9kZXMYAiADKAkSEgoKZ2VuZXJhdGlvbhgDIAEoBCLlBgoLQ2x1c3RlclNwZWMSDAoEbmFtZRgBIAEoCRI1ChJoZWFydGJlYXRfaW50ZXJ2YWwYAiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SLQoKbm9kZV9ncmFjZRgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIwCg1yZXN0YXJ0X2dyYWNlGAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEhkKDHRhc2tfaGlzdG9yeRgFIAEoDUgAiAEBEjMKEGNlcnRpZmljYXRlX2xpZmUYBiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SEAoIYXV0b2xvY2sYByABKAgSKgoHbmV0d29yaxgIIAEoCzIZLndhcnJlbi52MS5DbHVzdGVyTmV0d29yaxIzChBzZWNyZXRzX29uX25vZGVzGAkgASgOMhkud2FycmVuLnYxLlNlY3JldHNPbk5vZGVzEhkKEWZvcmJpZF9wcml2aWxlZ2VkGAogASgIEiUKBGFjbWUYCyABKAsyFy53YXJyZW4udjEuQWNtZVNldHRpbmdzEhcKD3RydXN0ZWRfcHJveGllcxgMIAMoCRIbChNyZXNlcnZlX2hvc3RfYWNjZXNzGA0gASgIEj0KDHN0YWNrX3F1b3RhcxgOIAMoCzInLndhcnJlbi52MS5DbHVzdGVyU3BlYy5TdGFja1F1b3Rhc0VudHJ5EhwKFHJlZnVzZV9leHBpcmVkX25vZGVzGA8gASgIEigKBmFsZXJ0cxgQIAMoCzIYLndhcnJlbi52MS5BbGVydFJlY2VpdmVyEi8KCWRhc2hib2FyZBgRIAEoCzIcLndhcnJlbi52MS5EYXNoYm9hcmRTZXR0aW5ncxIZChFpbWFnZV9zcGFjZV9ieXRlcxgSIAEoBBIaChJvbmx5X3VzZWRfc2VydmljZXMYEyABKAgSKgoIcGFja2FnZXMYFCABKAsyGC53YXJyZW4udjEuUGFja2FnZVNvdXJjZRpJChBTdGFja1F1b3Rhc0VudHJ5EgsKA2tleRgBIAEoCRIkCgV2YWx1ZRgCIAEoCzIVLndhcnJlbi52MS5TdGFja1F1b3RhOgI4AUIPCg1fdGFza19oaXN0b3J5IvwBCg1QYWNrYWdlU291cmNlEioKBmZvbGRlchgBIAEoCzIYLndhcnJlbi52MS5QYWNrYWdlRm9sZGVySAASMgoKcmVwb3NpdG9yeRgCIAEoCzIcLndhcnJlbi52MS5QYWNrYWdlUmVwb3NpdG9yeUgAEhEKB3JlbGVhc2UYAyABKAhIABI9Cgtzc2hfdGFyZ2V0cxgEIAMoCzIoLndhcnJlbi52MS5QYWNrYWdlU291cmNlLlNzaFRhcmdldHNFbnRyeRoxCg9Tc2hUYXJnZXRzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4AUIGCgRraW5kIj4KDVBhY2thZ2VGb2xkZXISDAoEcGF0aBgBIAEoCRIQCghjb21wdXRlchgCIAEoCRINCgVvd25lchgDIAEoDSItChFQYWNrYWdlUmVwb3NpdG9yeRILCgN1cmwYASABKAkSCwoDa2V5GAIgASgJItEBChFEYXNoYm9hcmRTZXR0aW5ncxIMCgRob3N0GAEgASgJEg4KBmlzc3VlchgCIAEoCRIRCgljbGllbnRfaWQYAyABKAkSFAoMZ3JvdXBzX2NsYWltGAQgASgJEjYKBXJvbGVzGAUgAygLMicud2FycmVuLnYxLkRhc2hib2FyZFNldHRpbmdzLlJvbGVzRW50cnkaPQoKUm9sZXNFbnRyeRILCgNrZXkYASABKAkSHgoFdmFsdWUYAiABKA4yDy53YXJyZW4udjEuUm9sZToCOAEiRAoKU3RhY2tRdW90YRIRCgluYW5vX2NwdXMYASABKAMSFAoMbWVtb3J5X2J5dGVzGAIgASgDEg0KBXRhc2tzGAMgASgNImcKEkluaXRDbHVzdGVyUmVxdWVzdBIkCgRzcGVjGAEgASgLMhYud2FycmVuLnYxLkNsdXN0ZXJTcGVjEhYKDmFkdmVydGlzZV9hZGRyGAIgASgJEhMKC2xpc3Rlbl9hZGRyGAMgASgJImcKE0luaXRDbHVzdGVyUmVzcG9uc2USIwoHY2x1c3RlchgBIAEoCzISLndhcnJlbi52MS5DbHVzdGVyEhIKCmFnZW50X2FkZHIYAiABKAkSFwoKdW5sb2NrX2tleRgDIAEoCUIDgAEBIhMKEUdldENsdXN0ZXJSZXF1ZXN0IpACChJHZXRDbHVzdGVyUmVzcG9uc2USIwoHY2x1c3RlchgBIAEoCzISLndhcnJlbi52MS5DbHVzdGVyEiQKCG1hbmFnZXJzGAIgAygLMhIud2FycmVuLnYxLk1hbmFnZXISDQoFbm9kZXMYAyABKA0SEwoLbm9kZXNfcmVhZHkYBCABKA0SEAoIc2VydmljZXMYBSABKA0SDQoFdGFza3MYBiABKA0SDgoGcXVvcnVtGAcgASgNEhoKEm1hbmFnZXJzX3JlYWNoYWJsZRgIIAEoDRITCgtjYV9yb3RhdGlvbhgJIAEoCBIPCgdub3RpY2VzGAogAygJEhgKEGZvcm1hdHNfd2FpdF9mb3IYCyADKAkitAEKB01hbmFnZXISCgoCaWQYASABKAkSDAoEYWRkchgCIAEoCRIOCgZsZWFkZXIYAyABKAgSEAoIaG9zdG5hbWUYBCABKAkSDwoHdmVyc2lvbhgFIAEoCRINCgV2b3RlchgGIAEoCBIRCglyZWFjaGFibGUYByABKAgSOgoWY2VydGlmaWNhdGVfZXhwaXJlc19hdBgIIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAiiQEKFFVwZGF0ZUNsdXN0ZXJSZXF1ZXN0EiQKBHNwZWMYASABKAsyFi53YXJyZW4udjEuQ2x1c3RlclNwZWMSDwoHdmVyc2lvbhgCIAEoBBIZCgxhY21lX2VhYl9rZXkYAyABKAxCA4ABARIfChJvaWRjX2NsaWVudF9zZWNyZXQYBCABKAxCA4ABASI8ChVVcGRhdGVDbHVzdGVyUmVzcG9uc2USIwoHY2x1c3RlchgBIAEoCzISLndhcnJlbi52MS5DbHVzdGVyIhMKEUdldFZlcnNpb25SZXF1ZXN0InAKEkdldFZlcnNpb25SZXNwb25zZRIPCgd2ZXJzaW9uGAEgASgJEg4KBmNvbW1pdBgCIAEoCRISCgpnb192ZXJzaW9uGAMgASgJEhAKCHBsYXRmb3JtGAQgASgJEhMKC2luaXRpYWxpemVkGAUgASgIIhYKFEJhY2t1cENsdXN0ZXJSZXF1ZXN0IiYKFUJhY2t1cENsdXN0ZXJSZXNwb25zZRINCgVwaWVjZRgBIAEoDCpvCg5TZWNyZXRzT25Ob2RlcxIgChxTRUNSRVRTX09OX05PREVTX1VOU1BFQ0lGSUVEEAASGwoXU0VDUkVUU19PTl9OT0RFU19NRU1PUlkQARIeChpTRUNSRVRTX09OX05PREVTX0VOQ1JZUFRFRBACMuYDCg5DbHVzdGVyU2VydmljZRJdCgtJbml0Q2x1c3RlchIdLndhcnJlbi52MS5Jbml0Q2x1c3RlclJlcXVlc3QaHi53YXJyZW4udjEuSW5pdENsdXN0ZXJSZXNwb25zZSIPyqUZCwoBAxABGAEgASgBElcKCkdldENsdXN0ZXISHC53YXJyZW4udjEuR2V0Q2x1c3RlclJlcXVlc3QaHS53YXJyZW4udjEuR2V0Q2x1c3RlclJlc3BvbnNlIgyQAgHKpRkFCgMBAgMSXQoNVXBkYXRlQ2x1c3RlchIfLndhcnJlbi52MS5VcGRhdGVDbHVzdGVyUmVxdWVzdBogLndhcnJlbi52MS5VcGRhdGVDbHVzdGVyUmVzcG9uc2UiCcqlGQUKAQMYARJfCg1CYWNrdXBDbHVzdGVyEh8ud2FycmVuLnYxLkJhY2t1cENsdXN0ZXJSZXF1ZXN0GiAud2FycmVuLnYxLkJhY2t1cENsdXN0ZXJSZXNwb25zZSIJyqUZBQoBAxgBMAESXAoKR2V0VmVyc2lvbhIcLndhcnJlbi52MS5HZXRWZXJzaW9uUmVxdWVzdBodLndhcnJlbi52MS5HZXRWZXJzaW9uUmVzcG9uc2UiEcqlGQ0KBwECAwQFBwgQASABQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_alert, file_warren_v1_meta, file_warren_v1_network, file_warren_v1_route]);
 
 /**
  * The settings of the whole cluster. There is exactly one such object.
@@ -274,6 +274,14 @@ export type ClusterSpec = Message<"warren.v1.ClusterSpec"> & {
    * @generated from field: bool only_used_services = 19;
    */
   onlyUsedServices: boolean;
+
+  /**
+   * Where `warrenctl` gets Warren's packages when it adds and upgrades machines. Unset: from the package
+   * repositories that the machines already use.
+   *
+   * @generated from field: warren.v1.PackageSource packages = 20;
+   */
+  packages?: PackageSource | undefined;
 };
 
 /**
@@ -282,6 +290,122 @@ export type ClusterSpec = Message<"warren.v1.ClusterSpec"> & {
  */
 export const ClusterSpecSchema: GenMessage<ClusterSpec> = /*@__PURE__*/
   messageDesc(file_warren_v1_cluster, 2);
+
+/**
+ * A source of Warren's packages. The managers only store it. All users who can read the cluster can
+ * read it, so it contains no password.
+ *
+ * @generated from message warren.v1.PackageSource
+ */
+export type PackageSource = Message<"warren.v1.PackageSource"> & {
+  /**
+   * @generated from oneof warren.v1.PackageSource.kind
+   */
+  kind: {
+    /**
+     * A folder with .deb or .rpm files on the computer of an administrator.
+     *
+     * @generated from field: warren.v1.PackageFolder folder = 1;
+     */
+    value: PackageFolder;
+    case: "folder";
+  } | {
+    /**
+     * A repository for apt, dnf or zypper.
+     *
+     * @generated from field: warren.v1.PackageRepository repository = 2;
+     */
+    value: PackageRepository;
+    case: "repository";
+  } | {
+    /**
+     * The files that were published with a release.
+     *
+     * @generated from field: bool release = 3;
+     */
+    value: boolean;
+    case: "release";
+  } | { case: undefined; value?: undefined };
+
+  /**
+   * How ssh reaches each machine, such as root@m1, by the hostname of the machine. Upgrades copy the
+   * files of a folder or a release over SSH.
+   *
+   * @generated from field: map<string, string> ssh_targets = 4;
+   */
+  sshTargets: { [key: string]: string };
+};
+
+/**
+ * Describes the message warren.v1.PackageSource.
+ * Use `create(PackageSourceSchema)` to create a new message.
+ */
+export const PackageSourceSchema: GenMessage<PackageSource> = /*@__PURE__*/
+  messageDesc(file_warren_v1_cluster, 3);
+
+/**
+ * A folder with packages. `warrenctl` uses it only on the same computer, and only while it has the same
+ * owner.
+ *
+ * @generated from message warren.v1.PackageFolder
+ */
+export type PackageFolder = Message<"warren.v1.PackageFolder"> & {
+  /**
+   * The absolute path.
+   *
+   * @generated from field: string path = 1;
+   */
+  path: string;
+
+  /**
+   * The hostname of the computer.
+   *
+   * @generated from field: string computer = 2;
+   */
+  computer: string;
+
+  /**
+   * The user id of the folder's owner. 0 on Windows.
+   *
+   * @generated from field: uint32 owner = 3;
+   */
+  owner: number;
+};
+
+/**
+ * Describes the message warren.v1.PackageFolder.
+ * Use `create(PackageFolderSchema)` to create a new message.
+ */
+export const PackageFolderSchema: GenMessage<PackageFolder> = /*@__PURE__*/
+  messageDesc(file_warren_v1_cluster, 4);
+
+/**
+ * A signed package repository.
+ *
+ * @generated from message warren.v1.PackageRepository
+ */
+export type PackageRepository = Message<"warren.v1.PackageRepository"> & {
+  /**
+   * The URL, without a user, a password or a query.
+   *
+   * @generated from field: string url = 1;
+   */
+  url: string;
+
+  /**
+   * The public key that signs the repository, in ASCII armor.
+   *
+   * @generated from field: string key = 2;
+   */
+  key: string;
+};
+
+/**
+ * Describes the message warren.v1.PackageRepository.
+ * Use `create(PackageRepositorySchema)` to create a new message.
+ */
+export const PackageRepositorySchema: GenMessage<PackageRepository> = /*@__PURE__*/
+  messageDesc(file_warren_v1_cluster, 5);
 
 /**
  * The address at which people open the dashboard, and the identity provider at which they sign in
@@ -334,7 +458,7 @@ export type DashboardSettings = Message<"warren.v1.DashboardSettings"> & {
  * Use `create(DashboardSettingsSchema)` to create a new message.
  */
 export const DashboardSettingsSchema: GenMessage<DashboardSettings> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 3);
+  messageDesc(file_warren_v1_cluster, 6);
 
 /**
  * The most that all services and schedules of a stack may use together, as their specs say. A task
@@ -368,7 +492,7 @@ export type StackQuota = Message<"warren.v1.StackQuota"> & {
  * Use `create(StackQuotaSchema)` to create a new message.
  */
 export const StackQuotaSchema: GenMessage<StackQuota> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 4);
+  messageDesc(file_warren_v1_cluster, 7);
 
 /**
  * @generated from message warren.v1.InitClusterRequest
@@ -403,7 +527,7 @@ export type InitClusterRequest = Message<"warren.v1.InitClusterRequest"> & {
  * Use `create(InitClusterRequestSchema)` to create a new message.
  */
 export const InitClusterRequestSchema: GenMessage<InitClusterRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 5);
+  messageDesc(file_warren_v1_cluster, 8);
 
 /**
  * @generated from message warren.v1.InitClusterResponse
@@ -435,7 +559,7 @@ export type InitClusterResponse = Message<"warren.v1.InitClusterResponse"> & {
  * Use `create(InitClusterResponseSchema)` to create a new message.
  */
 export const InitClusterResponseSchema: GenMessage<InitClusterResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 6);
+  messageDesc(file_warren_v1_cluster, 9);
 
 /**
  * @generated from message warren.v1.GetClusterRequest
@@ -448,7 +572,7 @@ export type GetClusterRequest = Message<"warren.v1.GetClusterRequest"> & {
  * Use `create(GetClusterRequestSchema)` to create a new message.
  */
 export const GetClusterRequestSchema: GenMessage<GetClusterRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 7);
+  messageDesc(file_warren_v1_cluster, 10);
 
 /**
  * @generated from message warren.v1.GetClusterResponse
@@ -534,7 +658,7 @@ export type GetClusterResponse = Message<"warren.v1.GetClusterResponse"> & {
  * Use `create(GetClusterResponseSchema)` to create a new message.
  */
 export const GetClusterResponseSchema: GenMessage<GetClusterResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 8);
+  messageDesc(file_warren_v1_cluster, 11);
 
 /**
  * A member of the control plane.
@@ -600,7 +724,7 @@ export type Manager = Message<"warren.v1.Manager"> & {
  * Use `create(ManagerSchema)` to create a new message.
  */
 export const ManagerSchema: GenMessage<Manager> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 9);
+  messageDesc(file_warren_v1_cluster, 12);
 
 /**
  * @generated from message warren.v1.UpdateClusterRequest
@@ -642,7 +766,7 @@ export type UpdateClusterRequest = Message<"warren.v1.UpdateClusterRequest"> & {
  * Use `create(UpdateClusterRequestSchema)` to create a new message.
  */
 export const UpdateClusterRequestSchema: GenMessage<UpdateClusterRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 10);
+  messageDesc(file_warren_v1_cluster, 13);
 
 /**
  * @generated from message warren.v1.UpdateClusterResponse
@@ -659,7 +783,7 @@ export type UpdateClusterResponse = Message<"warren.v1.UpdateClusterResponse"> &
  * Use `create(UpdateClusterResponseSchema)` to create a new message.
  */
 export const UpdateClusterResponseSchema: GenMessage<UpdateClusterResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 11);
+  messageDesc(file_warren_v1_cluster, 14);
 
 /**
  * @generated from message warren.v1.GetVersionRequest
@@ -672,7 +796,7 @@ export type GetVersionRequest = Message<"warren.v1.GetVersionRequest"> & {
  * Use `create(GetVersionRequestSchema)` to create a new message.
  */
 export const GetVersionRequestSchema: GenMessage<GetVersionRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 12);
+  messageDesc(file_warren_v1_cluster, 15);
 
 /**
  * @generated from message warren.v1.GetVersionResponse
@@ -719,7 +843,7 @@ export type GetVersionResponse = Message<"warren.v1.GetVersionResponse"> & {
  * Use `create(GetVersionResponseSchema)` to create a new message.
  */
 export const GetVersionResponseSchema: GenMessage<GetVersionResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 13);
+  messageDesc(file_warren_v1_cluster, 16);
 
 /**
  * @generated from message warren.v1.BackupClusterRequest
@@ -732,7 +856,7 @@ export type BackupClusterRequest = Message<"warren.v1.BackupClusterRequest"> & {
  * Use `create(BackupClusterRequestSchema)` to create a new message.
  */
 export const BackupClusterRequestSchema: GenMessage<BackupClusterRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 14);
+  messageDesc(file_warren_v1_cluster, 17);
 
 /**
  * @generated from message warren.v1.BackupClusterResponse
@@ -752,7 +876,7 @@ export type BackupClusterResponse = Message<"warren.v1.BackupClusterResponse"> &
  * Use `create(BackupClusterResponseSchema)` to create a new message.
  */
 export const BackupClusterResponseSchema: GenMessage<BackupClusterResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 15);
+  messageDesc(file_warren_v1_cluster, 18);
 
 /**
  * Where nodes keep the values of secrets and configs.
