@@ -9,22 +9,25 @@ import (
 	"strings"
 	"time"
 
+	"github.com/alecthomas/kong"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/machines"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/specflags"
 	"github.com/cuemby/warren/internal/ctl/view"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/texts"
+	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // Cluster contains the commands about the whole cluster.
 type Cluster struct {
 	Init    ClusterInit    `cmd:"" help:"Create a cluster. The manager on this machine becomes its first manager."`
-	Create  ClusterCreate  `cmd:"" manager:"none" help:"Create a cluster of other machines, over SSH."`
+	Create  ClusterCreate  `cmd:"" manager:"none" help:"Make this machine a whole cluster, or create a cluster of other machines over SSH."`
 	Info    ClusterInfo    `cmd:"" aliases:"inspect,describe,get,status" help:"Show the cluster and its managers."`
 	Update  ClusterUpdate  `cmd:"" aliases:"set" help:"Change the settings of the cluster."`
 	Upgrade ClusterUpgrade `cmd:"" help:"Upgrade Warren on all machines."`
@@ -137,11 +140,11 @@ func (c *clusterSettings) apply(spec *warrenv1.ClusterSpec) {
 	}
 }
 
-// ClusterInit is the command `cluster init`.
-type ClusterInit struct {
+// newCluster contains the flags that `cluster init` and `cluster create` share.
+type newCluster struct {
 	clusterSettings
-	AdvertiseAddr string `help:"Address at which other machines reach this manager. Default: from its configuration, or this machine's first address." placeholder:"HOST:PORT"`
-	ListenAddr    string `help:"Address on which this manager listens. Default: from its configuration (:7420)." placeholder:"HOST:PORT"`
+	AdvertiseAddr string `help:"Address at which other machines reach the first manager. Default: from its configuration, or its machine's first address." placeholder:"HOST:PORT"`
+	ListenAddr    string `help:"Address on which the first manager listens. Default: from its configuration (:7420)." placeholder:"HOST:PORT"`
 
 	NodeRange     string `group:"Network" help:"Address range of nodes and tasks, divided into a subnet for each node; cannot be changed later (default 10.208.0.0/12)." placeholder:"ADDRESS/LENGTH"`
 	NodePrefix    uint32 `group:"Network" help:"Prefix length of a node's subnet; cannot be changed later (default 24, for 253 tasks)." placeholder:"LENGTH"`
@@ -150,9 +153,24 @@ type ClusterInit struct {
 	WireguardPort uint16 `name:"wireguard-port" group:"Network" help:"UDP port for encrypted traffic between nodes (default 7421)." placeholder:"PORT"`
 }
 
+// arguments returns the flags that are set, for a command line.
+func (c *newCluster) arguments() (args []string) {
+	for _, f := range kong.Must(c, kong.NoDefaultHelp()).Model.Flags {
+		if !f.Target.IsZero() {
+			args = append(args, fmt.Sprintf("--%s=%v", f.Name, reflect.Indirect(f.Target)))
+		}
+	}
+	return args
+}
+
+// ClusterInit is the command `cluster init`.
+type ClusterInit struct {
+	newCluster
+}
+
 // Help returns the text below the usage line.
 func (ClusterInit) Help() string {
-	return "Example:\n\n    warrenctl cluster init --name shop --node-range 10.64.0.0/12"
+	return "The new cluster has no node, so it runs no tasks yet. `warrenctl cluster create` also makes this machine a node.\n\nExample:\n\n    warrenctl cluster init --name shop --node-range 10.64.0.0/12"
 }
 
 // Run runs the command.
@@ -183,8 +201,14 @@ func (c *ClusterInit) Run(ctx context.Context, s *Session) error {
 		if err := s.print("Agents connect to it at " + addr + "."); err != nil {
 			return err
 		}
-		return s.sayHowToJoin(ctx)
+		if err := s.sayHowToJoin(ctx); err != nil {
+			return err
+		}
+		s.Err.Printf("\nNo node runs tasks yet. To make this machine a node too, run `sudo warrenctl cluster create`. " +
+			"To add another machine over SSH, run `warrenctl machine add root@HOST`.")
+		return nil
 	}
+	s.Err.Printf("No node runs tasks yet. For agents to join, set listen-addr in /etc/warren/manager.yaml, and restart warren-manager.")
 	return s.print("It listens only on its unix socket: agents on other machines cannot connect.")
 }
 
@@ -213,6 +237,8 @@ type ClusterUpdate struct {
 	Ipv6Range      string  `name:"ipv6-range" help:"Add IPv6 to a cluster that has only IPv4: auto (a random range), or a range of unique local addresses such as fd12:3456:789a::/96; cannot be changed later." placeholder:"auto|RANGE"`
 	AcmeEabKeyID   *string `name:"acme-eab-key-id" group:"Certificates of routes" help:"ID of the key for external account binding (EAB), which some CAs require for new accounts. Empty: remove the key." placeholder:"ID"`
 	AcmeEabKeyFile string  `name:"acme-eab-key-file" type:"path" group:"Certificates of routes" help:"File with the HMAC key that belongs to this ID; - for standard input." placeholder:"FILE"`
+	Packages       string  `help:"Source from which \"machine add\" and \"cluster upgrade\" get Warren's packages: a folder here, the URL of a package repository, \"release\", or \"repositories\" for those that the machines already use. Installs nothing." placeholder:"FOLDER|URL|release"`
+	PackagesKey    string  `type:"existingfile" help:"For a URL: file with the public key of the repository. Default: URL/warren.asc, if the URL begins with https." placeholder:"FILE"`
 	dashboardSettings
 }
 
@@ -280,6 +306,11 @@ func (c *ClusterUpdate) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
+	from, err := openSupply(ctx, machines.Source{Packages: c.Packages, PackagesKey: c.PackagesKey}, version.Version)
+	if err != nil {
+		return err
+	}
+	defer from.close()
 	var name string
 	err = retry(func() error {
 		res, err := s.Client.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
@@ -292,6 +323,7 @@ func (c *ClusterUpdate) Run(ctx context.Context, s *Session) error {
 			spec = proto.CloneOf(was.GetSpec())
 		}
 		c.apply(spec)
+		from.apply(spec, nil)
 		if err := c.applyDashboard(spec); err != nil {
 			return err
 		}

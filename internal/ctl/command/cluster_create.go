@@ -3,9 +3,14 @@ package command
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"net"
+	"os"
+	"os/exec"
 	"os/user"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 
@@ -13,130 +18,282 @@ import (
 	"github.com/cuemby/warren/internal/ctl/failure"
 	"github.com/cuemby/warren/internal/ctl/machines"
 	"github.com/cuemby/warren/internal/texts"
+	"github.com/cuemby/warren/internal/version"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // mostManagers is the number of managers in a new cluster with at least as many machines. One of
 // three managers can fail.
 const mostManagers = 3
 
+// The defaults of a new cluster, which the command needs before a manager runs.
+const (
+	defaultClusterName = "warren"
+	defaultNodeRange   = "10.208.0.0/12"
+	defaultVipRange    = "10.224.0.0/16"
+)
+
 // ClusterCreate is the command `cluster create`.
 type ClusterCreate struct {
-	overSSH
+	DryRun   bool     `aliases:"plan" help:"Change nothing. Check the machines, and print the commands that would run on them, for example for Ansible or cloud-init."`
+	Machines []string `arg:"" optional:"" name:"machine" help:"Machines as for ssh: root@10.0.0.1, or a name from ~/.ssh/config. Other users than root need sudo without a password. Default: this machine, without SSH."`
 	machines.Source
-	Name      string `help:"Name of the cluster, and of the context here." default:"warren" placeholder:"NAME"`
-	Managers  int    `help:"Number of machines that also run a manager. Default: 3, or 1 if there are fewer machines." placeholder:"N"`
-	NodeRange string `help:"Address range of nodes and tasks." default:"10.208.0.0/12" placeholder:"ADDRESS/LENGTH"`
-	VipRange  string `name:"vip-range" help:"Address range of services." default:"10.224.0.0/16" placeholder:"ADDRESS/LENGTH"`
-	Ipv6Range string `name:"ipv6-range" help:"IPv6 addresses of nodes, tasks and services: auto (a random range), none, or a range such as fd12:3456:789a::/96." default:"auto" placeholder:"auto|none|RANGE"`
-	User      string `help:"Name of the new admin, in whose name this computer then uses the cluster. Default: your own." placeholder:"NAME"`
+	Managers int    `help:"Number of machines that also run a manager. Default: 3, or 1 if there are fewer machines." placeholder:"N"`
+	Ingress  bool   `help:"Also install warren-ingress, which receives web requests, on all these machines."`
+	User     string `help:"With other machines: name of the new admin, in whose name this computer then uses the cluster. Default: your own." placeholder:"NAME"`
+	newCluster
 }
 
 // Help returns the text below the usage line.
 func (ClusterCreate) Help() string {
-	return "Installs Warren on the machines over SSH, and makes them a cluster: the first ones as managers, all as nodes. This computer then has a context " +
-		"for the cluster, and needs no SSH any more. If something fails, run the command again: it continues.\n\nExample:\n\n    warrenctl cluster create root@m1 root@m2 root@m3"
+	return "Without arguments, makes this machine a whole cluster: a manager, a node and, if warren-ingress is installed, an ingress node. This needs root. " +
+		"`warrenctl machine add` adds more machines later.\n\n" +
+		"With arguments, installs Warren on these machines over SSH, and makes them a cluster: the first ones as managers, all as nodes. This computer then has a " +
+		"context with the name of the cluster.\n\nIf something fails, run the command again: it continues.\n\n" +
+		"Examples:\n\n    sudo warrenctl cluster create\n    warrenctl cluster create root@m1 root@m2 root@m3"
+}
+
+// here reports whether the cluster is made of this machine.
+func (c *ClusterCreate) here() bool { return len(c.Machines) == 0 }
+
+// name returns the name of the cluster, and of its context.
+func (c *ClusterCreate) name() string {
+	if c.Name == nil {
+		return defaultClusterName
+	}
+	return cmp.Or(*c.Name, defaultClusterName)
 }
 
 // Run runs the command.
 func (c *ClusterCreate) Run(ctx context.Context, s *Session) error {
-	managers := c.Managers
-	if managers == 0 {
-		managers = 1
-		if len(c.Machines) >= mostManagers {
-			managers = mostManagers
-		}
-	}
-	if managers < 0 || managers > len(c.Machines) {
-		return failure.Usagef("--managers is %d, and there are %d machines", managers, len(c.Machines))
-	}
-	ranges, err := parseRanges(c.NodeRange, c.VipRange)
+	wishes, err := c.checkFlags()
 	if err != nil {
 		return err
 	}
-	packages, err := open(ctx, c.Source)
+	from, err := openSupply(ctx, c.Source, version.Version)
 	if err != nil {
 		return err
 	}
-	defer packages.Close()
-	group, err := c.connect(ctx, s)
+	defer from.close()
+	group, err := (&overSSH{DryRun: c.DryRun, Machines: c.Machines}).connect(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer group.Close()
 	first := group.Machines[0]
-	cluster := ""
-	if first.Manager != nil { // an earlier run has created the cluster
-		cluster = first.Manager.Cluster
+	if first.Manager != nil { // an earlier run, or `cluster init`, has created the cluster
+		wishes.Cluster = first.Manager.Cluster
 	}
-	wanted := func(m *machines.Machine) []string {
-		return packagesFor(slices.Index(group.Machines, m) < managers, false)
-	}
-	if err := group.refuse(s, machines.Wishes{Packages: wanted, Ranges: ranges, Cluster: cluster}); err != nil {
-		return err
-	}
-	known, err := c.checkContext(cluster)
+	wishes.Packages = func(m *machines.Machine) []string { return c.packages(m, slices.Index(group.Machines, m) < c.Managers) }
+	hasAccess, existing, err := c.find(ctx, s, first, &wishes)
 	if err != nil {
 		return err
 	}
-	if err := c.create(ctx, s, group, managers, func(m *machines.Machine) error { return m.Install(ctx, packages, wanted(m)) }); err != nil {
+	if err := group.refuse(s, wishes); err != nil {
 		return err
 	}
-	if !known {
+	if err := from.prepare(s, existing, group.Machines, wishes.Packages); err != nil {
+		return err
+	}
+	if first.Manager != nil && len(c.arguments()) > 0 {
+		s.Err.Printf("The cluster exists and keeps its settings. `warrenctl cluster update` changes them, and `warrenctl cluster unlock-key` shows the key of autolock.")
+	}
+	key, err := c.create(ctx, s, group, from, wishes.Packages)
+	if key != "" { // also after a failure, because the next run does not show it
+		err = errors.Join(err, s.printUnlockKey(key))
+	}
+	if err != nil {
+		return err
+	}
+	if !hasAccess {
 		if err := c.keep(ctx, group, first); err != nil {
 			return err
 		}
+		if !c.DryRun {
+			if err := c.use(s); err != nil {
+				return err
+			}
+		}
 	}
+	from.remember(ctx, s, existing.GetCluster().GetSpec(), group.plan, sshTargets(group.Machines))
 	if c.DryRun {
 		return group.printPlan(s)
 	}
-	s.Err.Printf("Cluster %s is ready, and this computer uses it: try `warrenctl node ls`", c.Name)
-	return s.print(c.Name)
+	if c.here() {
+		return c.readyHere(s, cmp.Or(existing.GetCluster().GetSpec().GetName(), c.name()))
+	}
+	s.Err.Printf("Cluster %s is ready, and this computer uses it: try `warrenctl node ls`", c.name())
+	return s.print(c.name())
 }
 
-// create makes the machines a cluster, the first ones as managers.
-func (c *ClusterCreate) create(ctx context.Context, s *Session, group *remote, managers int, install func(*machines.Machine) error) error {
+// checkFlags sets the default number of managers, and returns what the flags need from the machines.
+func (c *ClusterCreate) checkFlags() (w machines.Wishes, err error) {
+	const others = "name other machines, as in `warrenctl cluster create root@m1`"
+	count := max(len(c.Machines), 1)
+	if c.Managers == 0 {
+		c.Managers = 1
+		if count >= mostManagers {
+			c.Managers = mostManagers
+		}
+	}
+	switch {
+	case c.Managers < 0 || c.Managers > count:
+		return w, failure.Usagef("--managers is %d, but the cluster has %s", c.Managers, texts.Plural(count, "machine"))
+	case !c.here():
+	case c.User != "":
+		return w, failure.Usagef("--user is for a cluster of other machines: on this machine, root needs no user, and `warrenctl user create` creates users for other computers")
+	case runtime.GOOS != "linux":
+		return w, failure.Usagef("only Linux machines can belong to a cluster: %s", others)
+	case os.Geteuid() != 0:
+		return w, failure.Usagef("only root can make this machine a cluster: run `sudo warrenctl cluster create`, or %s", others)
+	}
+	if c.ListenAddr != "" {
+		if _, w.ManagerPort, err = net.SplitHostPort(c.ListenAddr); err != nil {
+			return w, failure.Usagef("--listen-addr: %q is not an address with a port, such as :7420", c.ListenAddr)
+		}
+	}
+	w.WireguardPort = uint32(c.WireguardPort)
+	w.Ranges, err = parseRanges(cmp.Or(c.NodeRange, defaultNodeRange), cmp.Or(c.VipRange, defaultVipRange))
+	return w, err
+}
+
+// packages returns the names of the packages that a machine needs.
+func (c *ClusterCreate) packages(m *machines.Machine, manager bool) []string {
+	packages := packagesFor(manager, c.Ingress || c.here() && m.Packages[ingressPackage] != "")
+	if _, err := exec.LookPath(clientPackage); err == nil && c.here() && c.Packages == "" {
+		// It may have been installed without a package, and perhaps no repository contains one.
+		return slices.DeleteFunc(packages, func(p string) bool { return p == clientPackage })
+	}
+	return packages
+}
+
+// find reports whether this computer already has access to the cluster. If the cluster also exists and
+// its first manager runs, find returns the cluster, whose network then takes precedence in the wishes.
+func (c *ClusterCreate) find(ctx context.Context, s *Session, first *machines.Machine, w *machines.Wishes) (hasAccess bool, existing *warrenv1.GetClusterResponse, err error) {
+	if hasAccess = c.here(); !hasAccess {
+		if hasAccess, err = c.checkContext(w.Cluster); !hasAccess {
+			return false, nil, err
+		}
+	}
+	if err := c.use(s); err != nil || first.Manager == nil || slices.Contains(first.Stopped, managerPackage) {
+		return true, nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, rememberTimeout)
+	defer cancel()
+	if existing, err = s.Client.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{}); err != nil {
+		if c.here() {
+			return true, nil, err
+		}
+		return true, nil, nil // the machines can be completed over SSH alone
+	}
+	network := existing.GetCluster().GetSpec().GetNetwork()
+	w.WireguardPort = network.GetWireguardPort()
+	w.Ranges, err = parseRanges(network.GetNodeRange(), network.GetVipRange())
+	return true, existing, err
+}
+
+// use gives the session a client of the cluster.
+func (c *ClusterCreate) use(s *Session) error {
+	s.Connection.Context = c.name()
+	if c.here() {
+		s.Connection.Context = contexts.Local
+	}
+	return s.connect(nil)
+}
+
+// readyHere reports that this machine is a cluster, and how to use it.
+func (c *ClusterCreate) readyHere(s *Session, name string) error {
+	s.Err.Printf("Cluster %s is ready on this machine: try `sudo warrenctl node ls`", name)
+	if account := os.Getenv("SUDO_USER"); account != "" && account != "root" {
+		s.Err.Printf("To use it without sudo, run `sudo usermod -aG warren %s` and log in again. Members of this group can do all that root can.", texts.ShellWord(account))
+	}
+	if _, current, err := (Connection{}).context(); err == nil && !contexts.IsLocal(current) {
+		s.warn([]string{"commands still use the context " + current + ": `warrenctl context use local` selects this machine"})
+	}
+	return s.print(name)
+}
+
+// create makes the machines a cluster, the first ones as managers. If it has created a cluster with
+// autolock, it returns the unlock key, even with an error.
+func (c *ClusterCreate) create(ctx context.Context, s *Session, group *remote, from *supply, wanted func(*machines.Machine) []string) (key string, err error) {
 	defer group.begin(s)()
-	if err := group.each(group.Machines, install); err != nil {
-		return err
+	if err := group.each(group.Machines, func(m *machines.Machine) error { return m.Install(ctx, from.packages, wanted(m)) }); err != nil {
+		return "", err
 	}
 	first := group.Machines[0]
-	err := group.each(group.Machines[:1], func(m *machines.Machine) error {
-		return m.Create(ctx, []string{"--name", c.Name, "--node-range", c.NodeRange, "--vip-range", c.VipRange, "--ipv6-range", c.Ipv6Range})
+	err = group.each(group.Machines[:1], func(m *machines.Machine) (err error) {
+		if err = m.Create(ctx, c.arguments()); err == nil && m.Manager == nil && c.Autolock != nil && *c.Autolock {
+			key, err = m.UnlockKey(ctx)
+		}
+		return err
 	})
 	if err != nil {
-		return err
+		return key, err
+	}
+	join := func(m *machines.Machine) error {
+		manager := slices.Index(group.Machines, m) < c.Managers
+		if err := c.join(ctx, first, m, manager && m != first); err != nil {
+			return err
+		}
+		group.done(m, roleOf(manager))
+		return nil
 	}
 	// Managers join one after another, because each of them must receive the state and then gets a
 	// vote.
-	for i := range managers {
-		if err := group.each(group.Machines[i:i+1], func(m *machines.Machine) error { return c.join(ctx, group, first, m, m != first) }); err != nil {
-			return err
+	for i := range c.Managers {
+		if err := group.each(group.Machines[i:i+1], join); err != nil {
+			return key, err
 		}
 	}
-	return group.each(group.Machines[managers:], func(m *machines.Machine) error { return c.join(ctx, group, first, m, false) })
+	if err := group.each(group.Machines[c.Managers:], join); err != nil {
+		return key, err
+	}
+	return key, markIngress(ctx, group, wanted)
+}
+
+// markIngress gives the keys of routes to the machines that have just become ingress nodes. Without a
+// mark, every node that joins later could ask for the keys.
+func markIngress(ctx context.Context, group *remote, wanted func(*machines.Machine) []string) error {
+	var nodes []string
+	for _, m := range group.Machines {
+		if slices.Contains(wanted(m), ingressPackage) && (m.Agent == nil || m.Packages[ingressPackage] == "") {
+			nodes = append(nodes, m.Hostname)
+		}
+	}
+	if len(nodes) == 0 {
+		return nil
+	}
+	return group.each(group.Machines[:1], func(first *machines.Machine) error {
+		if err := first.MarkIngress(ctx, nodes); err != nil {
+			return err
+		}
+		group.done(first, roleOf(true))
+		return nil
+	})
 }
 
 // join makes a machine a member of the cluster, with a token from its first manager.
-func (c *ClusterCreate) join(ctx context.Context, group *remote, first, m *machines.Machine, manager bool) error {
-	if m.Agent == nil || manager && m.Manager == nil {
-		role := "worker"
-		if manager {
-			role = "manager"
-		}
-		token, err := first.Token(ctx, role)
-		if err != nil {
-			return err
-		}
-		if err := m.Join(ctx, token, manager); err != nil {
-			return err
+func (c *ClusterCreate) join(ctx context.Context, first, m *machines.Machine, manager bool) error {
+	if m.Agent != nil && (!manager || m.Manager != nil) {
+		return nil
+	}
+	role := "worker"
+	if manager {
+		role = "manager"
+	}
+	token, err := first.Token(ctx, role)
+	if err != nil {
+		return err
+	}
+	if c.DryRun { // no manager has reported its address
+		if host, port, err := net.SplitHostPort(cmp.Or(c.AdvertiseAddr, c.ListenAddr)); err == nil {
+			if host == "" || net.ParseIP(host).IsUnspecified() {
+				host = first.Address
+			}
+			token.Managers = []string{net.JoinHostPort(host, port)}
 		}
 	}
-	result := "node"
-	if manager || m == first {
-		result = "manager and node"
-	}
-	group.done(m, result)
-	return nil
+	return m.Join(ctx, token, manager)
 }
 
 // checkContext reports whether this computer has a context for the cluster. It returns an error if
@@ -146,11 +303,11 @@ func (c *ClusterCreate) checkContext(cluster string) (known bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	switch existing, err := store.Load(c.Name); {
+	switch existing, err := store.Load(c.name()); {
 	case err != nil:
 		return false, nil //nolint:nilerr // there is no such context
 	case cluster == "" || existing.Identity().Cluster != cluster:
-		return false, failure.Usagef("nothing was changed: there is a context %s for another cluster: choose another name with --name, or run `warrenctl context rm %s`", c.Name, c.Name)
+		return false, failure.Usagef("nothing was changed: there is a context %s for another cluster: choose another name with --name, or run `warrenctl context rm %s`", c.name(), c.name())
 	}
 	return true, nil
 }
@@ -168,7 +325,7 @@ func (c *ClusterCreate) keep(ctx context.Context, group *remote, first *machines
 		name = cmp.Or(name, "admin")
 	}
 	if group.plan != nil {
-		group.plan.Here("create a user, and a context for the cluster", first.Remote(machines.UserCommand(name))+" | warrenctl context import --name "+texts.ShellWord(c.Name)+" --use -")
+		group.plan.Here("create a user, and a context for the cluster", first.Remote(machines.UserCommand(name))+" | warrenctl context import --name "+texts.ShellWord(c.name())+" --use -")
 		return nil
 	}
 	text, err := first.User(ctx, name)
@@ -181,10 +338,10 @@ func (c *ClusterCreate) keep(ctx context.Context, group *remote, first *machines
 	}
 	made, err := contexts.Parse([]byte(text))
 	if err == nil {
-		err = store.Add(c.Name, made, false)
+		err = store.Add(c.name(), made, false)
 	}
 	if err == nil {
-		err = store.Use(c.Name)
+		err = store.Use(c.name())
 	}
 	if err != nil {
 		return fmt.Errorf("the cluster runs, but this computer has no access: %w", err)

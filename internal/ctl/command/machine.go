@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -12,7 +13,6 @@ import (
 	"github.com/cuemby/warren/internal/ctl/failure"
 	"github.com/cuemby/warren/internal/ctl/machines"
 	"github.com/cuemby/warren/internal/ctl/progress"
-	"github.com/cuemby/warren/internal/version"
 )
 
 // Machine contains the commands that add and remove machines over SSH.
@@ -34,10 +34,19 @@ type remote struct {
 	board *progress.Board
 }
 
-// connect opens the connections, and reads the facts about the machines.
+// connect opens the connections, and reads the facts about the machines. Without names of machines,
+// it uses this machine.
 func (c *overSSH) connect(ctx context.Context, s *Session) (*remote, error) {
-	s.Err.Redraw("connecting to " + strings.Join(c.Machines, ", ") + " … ") // ssh may ask for a password here
-	group, err := machines.Connect(ctx, c.Machines)
+	if slices.Contains(c.Machines, "") {
+		return nil, failure.Usagef("the name of a machine is empty")
+	}
+	targets := c.Machines
+	if len(targets) == 0 {
+		targets = []string{""} // this machine
+	} else {
+		s.Err.Redraw("connecting to " + strings.Join(targets, ", ") + " … ") // ssh may ask for a password here
+	}
+	group, err := machines.Connect(ctx, targets)
 	s.Err.Redraw("")
 	if err != nil {
 		return nil, err
@@ -110,11 +119,6 @@ func (r *remote) printPlan(s *Session) error {
 	return s.print(strings.TrimSpace(r.plan.String()))
 }
 
-// open opens the source of the packages for the version of this program.
-func open(ctx context.Context, from machines.Source) (machines.Packages, error) {
-	return from.Open(ctx, version.Version)
-}
-
 // each calls the function for all machines at the same time, and returns all errors.
 func each(group []*machines.Machine, do func(*machines.Machine) error) error {
 	failed := make([]error, len(group))
@@ -139,6 +143,14 @@ func packagesFor(manager, ingress bool) []string {
 		packages = append(packages, "warren-ingress")
 	}
 	return packages
+}
+
+// roleOf describes a machine that has joined.
+func roleOf(manager bool) string {
+	if manager {
+		return "manager and node"
+	}
+	return "node"
 }
 
 // parseRanges parses address ranges that the user has given.

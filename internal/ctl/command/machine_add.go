@@ -9,6 +9,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/machines"
 	"github.com/cuemby/warren/internal/texts"
+	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -22,7 +23,8 @@ type MachineAdd struct {
 
 // Help returns the text below the usage line.
 func (MachineAdd) Help() string {
-	return "If something fails, run the command again: it continues.\n\nExample:\n\n    warrenctl machine add root@m4"
+	return "A machine that belongs to the cluster gets only what it lacks. If something fails, run the command again: it continues.\n\n" +
+		"Examples:\n\n    warrenctl machine add root@m4\n    warrenctl machine add --ingress root@m1 root@m2"
 }
 
 // tokenLife limits how long the token for a machine is valid, if the machine fails to join.
@@ -39,26 +41,30 @@ func (c *MachineAdd) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	packages, err := open(ctx, c.Source)
+	from, err := openSupply(ctx, c.Source, version.Version)
 	if err != nil {
 		return err
 	}
-	defer packages.Close()
+	defer from.close()
 	group, err := c.connect(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer group.Close()
-	wanted := packagesFor(c.Manager, c.Ingress)
+	wanted := func(*machines.Machine) []string { return packagesFor(c.Manager, c.Ingress) }
 	err = group.refuse(s, machines.Wishes{
-		Packages: func(*machines.Machine) []string { return wanted }, Ranges: ranges, Cluster: res.GetCluster().GetMeta().GetId(),
+		Packages: wanted, Ranges: ranges, Cluster: res.GetCluster().GetMeta().GetId(), WireguardPort: network.GetWireguardPort(),
 	})
 	if err != nil {
 		return err
 	}
-	if err := c.add(ctx, s, group, res.GetManagers(), func(m *machines.Machine) error { return m.Install(ctx, packages, wanted) }); err != nil {
+	if err := from.prepare(s, res, group.Machines, wanted); err != nil {
 		return err
 	}
+	if err := c.add(ctx, s, group, res.GetManagers(), func(m *machines.Machine) error { return m.Install(ctx, from.packages, wanted(m)) }); err != nil {
+		return err
+	}
+	from.remember(ctx, s, res.GetCluster().GetSpec(), group.plan, sshTargets(group.Machines))
 	if c.DryRun {
 		return group.printPlan(s)
 	}
@@ -100,7 +106,7 @@ func (c *MachineAdd) join(ctx context.Context, s *Session, group *remote, manage
 			return err
 		}
 	}
-	group.done(m, "node")
+	group.done(m, roleOf(c.Manager || m.Manager != nil))
 	return nil
 }
 

@@ -20,7 +20,7 @@ type PlannedUpgrade struct {
 	Packages []string `json:"packages"`
 	From     []string `json:"from"`
 	To       string   `json:"to"`
-	// Over is agent or ssh.
+	// Over is agent, ssh, or local for the machine on which the command runs.
 	Over string `json:"over"`
 }
 

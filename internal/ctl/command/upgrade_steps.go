@@ -30,6 +30,7 @@ const (
 	// managerPackage is upgraded before all others.
 	managerPackage = "warren-manager"
 	clientPackage  = "warrenctl"
+	ingressPackage = "warren-ingress"
 	// workTimeout limits how long a machine may install packages.
 	workTimeout = 30 * time.Minute
 	// healthTimeout limits how long a machine may need until everything on it works again.
@@ -58,7 +59,8 @@ type upgrade struct {
 	targets  []*upgradeTarget
 	services []*warrenv1.ServiceEntry
 	group    *machines.Group
-	packages machines.Packages
+	spec     *warrenv1.ClusterSpec
+	from     *supply
 	version  string // of the packages
 	older    bool   // the version is older than an installed one
 	key      string // unlocks restarted managers; empty without autolock
@@ -70,14 +72,12 @@ type upgrade struct {
 
 func (u *upgrade) close(ctx context.Context) {
 	if u.group != nil {
-		if u.Packages != "" {
+		if u.from.source != nil {
 			_ = each(u.group.Machines, func(m *machines.Machine) error { return m.DeleteUploads(ctx) }) // they do no harm
 		}
 		_ = u.group.Close()
 	}
-	if u.packages != nil {
-		_ = u.packages.Close()
-	}
+	u.from.close()
 }
 
 // prepare reads what the machines have, and decides which version they get. It changes nothing.
@@ -99,8 +99,11 @@ func (u *upgrade) prepare(ctx context.Context) error {
 		}
 		u.warn(problems)
 	}
-	u.targets = upgradeTargets(cluster.GetManagers(), nodes)
-	if err := u.connect(ctx); err != nil {
+	u.spec, u.targets = cluster.GetCluster().GetSpec(), upgradeTargets(cluster.GetManagers(), nodes)
+	if err := u.recall(); err != nil {
+		return err
+	}
+	if err := u.connect(ctx, cluster.GetCluster().GetMeta().GetId()); err != nil {
 		return err
 	}
 	u.Err.Printf("Reading which versions %s can install …", texts.Plural(len(u.targets), "machine"))
@@ -173,37 +176,6 @@ func (t *upgradeTarget) address() string {
 	return t.name
 }
 
-// connect opens SSH connections to the machines whose agents cannot upgrade them. If packages come
-// from somewhere else than the machines' repositories, these are all machines.
-func (u *upgrade) connect(ctx context.Context) error {
-	var need []*upgradeTarget
-	var names, ssh []string
-	for _, t := range u.targets {
-		if u.Packages != "" || !slices.Contains(t.node.GetFacts().GetFeatures(), warrenv1.AgentFeature_AGENT_FEATURE_UPGRADES) {
-			need = append(need, t)
-			names = append(names, t.name)
-			ssh = append(ssh, strings.NewReplacer("{hostname}", t.name, "{address}", t.address()).Replace(u.SSH))
-		}
-	}
-	if len(need) == 0 {
-		return nil
-	}
-	if u.SSH == "" {
-		return fmt.Errorf("nothing was changed: these machines have no agent that can upgrade them: %s: give --ssh root@{hostname} to upgrade them over SSH", strings.Join(names, ", "))
-	}
-	var err error
-	if u.packages, err = u.Source.Open(ctx, version.Version); err != nil {
-		return err
-	}
-	if u.group, err = machines.Connect(ctx, ssh); err != nil {
-		return err
-	}
-	for i, t := range need {
-		t.over = u.group.Machines[i]
-	}
-	return each(u.group.Machines, func(m *machines.Machine) error { return m.Check(ctx) })
-}
-
 // check reads which packages the machines have, and which versions they can install.
 func (u *upgrade) check(ctx context.Context) error {
 	failed := make([]error, len(u.targets))
@@ -221,14 +193,14 @@ func (u *upgrade) check(ctx context.Context) error {
 
 func (u *upgrade) checkOne(ctx context.Context, t *upgradeTarget) (err error) {
 	check := &warrenv1.UpgradeNodeRequest{Step: warrenv1.UpgradeStep_UPGRADE_STEP_CHECK}
-	if t.software, err = u.do(ctx, t, check); err != nil || u.Packages == "" {
+	if t.software, err = u.do(ctx, t, check); err != nil || u.from.source == nil {
 		return err
 	}
 	names := make([]string, len(t.software.GetPackages()))
 	for i, p := range t.software.GetPackages() {
 		names[i] = p.GetName()
 	}
-	offered, err := u.packages.Offer(ctx, t.over, names...)
+	offered, err := u.from.packages.Offer(ctx, t.over, names...)
 	if err != nil {
 		return err
 	}
@@ -368,6 +340,9 @@ func (u *upgrade) plan() []PlannedUpgrade {
 		p := PlannedUpgrade{Machine: t.name, Packages: names, To: software.DisplayVersion(u.version), Over: "agent"}
 		if t.over != nil {
 			p.Over = "ssh"
+			if t.over.Target == "" {
+				p.Over = "local"
+			}
 		}
 		for _, name := range names {
 			if v := version.Display(t.runs(name)); !slices.Contains(p.From, v) {

@@ -16,9 +16,10 @@ for module in overlay nf_tables veth bridge; do
 	[ ! -d "/lib/modules/$(uname -r)/kernel" ] || ! command -v modprobe >/dev/null || [ -d /sys/module/$module ] || modprobe -nq $module || echo "lacks $module"
 done
 # Ports are in hexadecimal. 0A means that a program listens, and 07 is an open UDP socket.
-for port in 7420/tcp:1CFC:0A 7421/udp:1CFD:07 80/tcp:0050:0A 443/tcp:01BB:0A 443/udp:01BB:07; do
-	name=${port%%:*}; state=${port##*:}; number=${port#*:}; number=${number%:*}
-	! cat /proc/net/${name#*/} /proc/net/${name#*/}6 2>/dev/null | grep -q ":$number [0-9A-F]*:0000 $state" || echo "used $name"
+for kind in tcp:0A udp:07; do
+	for port in $(cat /proc/net/${kind%:*} /proc/net/${kind%:*}6 2>/dev/null | sed -n "s/.*:\([0-9A-F]*\) [0-9A-F]*:0000 ${kind#*:} .*/\1/p" | sort -u); do
+		echo "used $((0x$port))/${kind%:*}"
+	done
 done
 sed -n '2,$s/^\([^\t]*\)\t\([0-9A-F]*\)\t[0-9A-F]*\t[^\t]*\t[^\t]*\t[^\t]*\t[^\t]*\t\([0-9A-F]*\).*/route \1 \2 \3/p' /proc/net/route
 ip -oneline address show scope global 2>/dev/null | sed -n 's/^[0-9]*: \([^ ]*\) *inet6* \([^/ ]*\).*/address \1 \2/p'
@@ -31,6 +32,7 @@ for package in warren-manager warren-agent warren-ingress warrenctl; do
 	version=$(dpkg-query -W -f '${db:Status-Abbrev}${Version}' $package 2>/dev/null | sed -n 's/^.i //p')
 	[ -n "$version" ] || version=$(rpm -q --qf '%{VERSION}' $package 2>/dev/null) || continue
 	echo "package $package $version"
+	[ $package = warrenctl ] || systemctl --quiet is-active $package || echo "stopped $package"
 done
 # The first certificate in the file is that of the daemon, which contains its id and its cluster.
 for daemon in manager agent; do

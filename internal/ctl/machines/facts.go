@@ -54,6 +54,7 @@ type Facts struct {
 	Kubernetes      string                  // the service of an active Kubernetes node, such as kubelet
 	Swarm           bool                    // the machine belongs to a Docker Swarm
 	Packages        map[string]string       // the versions of Warren's packages
+	Stopped         []string                // the installed daemons that do not run
 	Manager, Agent  *pki.Identity           // nil if the daemon does not belong to a cluster
 }
 
@@ -115,6 +116,8 @@ func parseFacts(text string, now time.Time) Facts {
 			}
 		case "package":
 			f.Packages[words[0]] = words[1]
+		case "stopped":
+			f.Stopped = append(f.Stopped, words[0])
 		case "member":
 			switch who := parseMember(words[1]); words[0] {
 			case "manager":
@@ -153,7 +156,7 @@ func parseRoute(address, mask string) (netip.Prefix, bool) {
 	return netip.PrefixFrom(netip.AddrFrom4([4]byte(a)), length), length > 0
 }
 
-// Wishes are what a command wants to do with machines.
+// Wishes lists what a command needs from each machine.
 type Wishes struct {
 	// Packages returns the names of the packages that a machine shall have.
 	Packages func(*Machine) []string
@@ -161,19 +164,32 @@ type Wishes struct {
 	Ranges []netip.Prefix
 	// Cluster is the id of the cluster that the machines shall belong to; empty for a new cluster.
 	Cluster string
+	// WireguardPort is the cluster's UDP port; 0 for the default.
+	WireguardPort uint32
+	// ManagerPort is the TCP port of the manager on the first machine; empty for the default.
+	ManagerPort string
 }
 
-// portsOf are the ports that the daemon of a package needs.
-var portsOf = map[string][]string{
-	"warren-manager": {"7420/tcp"},
-	"warren-agent":   {"7421/udp"},
-	"warren-ingress": {"80/tcp", "443/tcp", "443/udp"},
+// ports returns the ports that the daemon of a package needs on a machine and has not opened yet.
+func (w Wishes) ports(m *Machine, name string, first bool) []string {
+	running := m.Packages[name] != "" && !slices.Contains(m.Stopped, name)
+	switch {
+	case name == "warren-agent" && m.Agent == nil: // it opens the port when it joins
+		return []string{fmt.Sprintf("%d/udp", cmp.Or(w.WireguardPort, 7421))}
+	case name == "warren-manager" && !running && first:
+		return []string{cmp.Or(w.ManagerPort, "7420") + "/tcp"}
+	case name == "warren-manager" && !running:
+		return []string{"7420/tcp"}
+	case name == "warren-ingress" && m.Packages[name] == "": // systemd keeps them open while it is stopped
+		return []string{"80/tcp", "443/tcp", "443/udp"}
+	}
+	return nil
 }
 
 // Problems returns what would prevent that the machines become what a command wants.
 func Problems(machines []*Machine, w Wishes) (problems []string) {
 	hostnames := map[string]string{}
-	for _, m := range machines {
+	for i, m := range machines {
 		add := func(format string, args ...any) {
 			problems = append(problems, m.Name()+": "+fmt.Sprintf(format, args...))
 		}
@@ -182,8 +198,8 @@ func Problems(machines []*Machine, w Wishes) (problems []string) {
 			add("it is a node of Kubernetes (%s), which manages the same containers' network: use another machine, or stop it with `systemctl disable --now %s`", m.Kubernetes, m.Kubernetes)
 		}
 		for _, p := range w.Packages(m) {
-			for _, port := range portsOf[p] {
-				if m.Packages[p] == "" && slices.Contains(m.UsedPorts, port) {
+			for _, port := range w.ports(m, p, i == 0) {
+				if slices.Contains(m.UsedPorts, port) {
 					add("another program uses port %s, which %s needs: stop it (`ss -lnp` shows it)", port, p)
 				}
 			}

@@ -14,26 +14,35 @@ import (
 // uploads is the folder for the packages' files on a machine. Only root can write to it.
 const uploads = "/var/cache/warren-packages"
 
-// Install installs packages that the machine does not have, such as warren-agent, and starts their
-// daemons.
+// Missing returns those of the packages that the machine does not have.
+func (f *Facts) Missing(packages []string) []string {
+	return slices.DeleteFunc(slices.Clone(packages), func(p string) bool { return f.Packages[p] != "" })
+}
+
+// Install installs packages that the machine does not have, such as warren-agent, and starts the
+// daemons of all given packages.
 func (m *Machine) Install(ctx context.Context, from Packages, packages []string) error {
-	missing := slices.DeleteFunc(slices.Clone(packages), func(p string) bool { return m.Packages[p] != "" })
+	missing := m.Missing(packages)
+	daemons := slices.DeleteFunc(slices.Clone(packages), func(p string) bool {
+		return p == "warrenctl" || m.Packages[p] != "" && !slices.Contains(m.Stopped, p)
+	})
+	start := ""
+	if len(daemons) > 0 {
+		start = "\nsystemctl enable --now " + strings.Join(daemons, " ")
+	}
 	if len(missing) == 0 {
-		return nil
+		if start == "" {
+			return nil
+		}
+		return m.change(ctx, "start "+strings.Join(daemons, ", "), start)
 	}
 	offered, err := from.Offer(ctx, m, missing...)
 	if err != nil {
 		return err
 	}
-	commands := installation(m.Installer, offered)
-	if daemons := slices.DeleteFunc(slices.Clone(missing), func(p string) bool { return p == "warrenctl" }); len(daemons) > 0 {
-		commands += "\nsystemctl enable --now " + strings.Join(daemons, " ")
-	}
-	if err = m.change(ctx, "install "+strings.Join(missing, ", "), commands); err == nil {
-		return nil
-	}
-	if _, ok := from.(known); ok {
-		return fmt.Errorf("%w: if the machine's package repositories do not contain Warren, give another source with --packages", err)
+	err = m.change(ctx, "install "+strings.Join(missing, ", "), installation(m.Installer, offered)+start)
+	if _, ok := from.(known); ok && err != nil {
+		return fmt.Errorf("%w: if the machine's package repositories do not contain Warren, give another source with --packages, such as `--packages dist` after `make packages`", err)
 	}
 	return err
 }

@@ -19,6 +19,23 @@ func (m *Machine) Create(ctx context.Context, flags []string) error {
 	return m.change(ctx, "create the cluster", "warrenctl cluster init "+shellWords(flags)+" >/dev/null") // it prints a join token
 }
 
+// UnlockKey returns the key that unlocks the managers of a cluster with autolock. In a dry run, the
+// key is empty.
+func (m *Machine) UnlockKey(ctx context.Context) (string, error) {
+	const command = "warrenctl cluster unlock-key --quiet"
+	if m.Plan != nil {
+		m.Plan.add("On "+m.Name(), "print the key that unlocks the managers", command)
+		return "", nil
+	}
+	key, err := m.run(ctx, nil, command)
+	return strings.TrimSpace(key), err
+}
+
+// MarkIngress lets the manager on this machine give the keys of routes to these nodes.
+func (m *Machine) MarkIngress(ctx context.Context, nodes []string) error {
+	return m.change(ctx, "let the ingress nodes have the keys of routes", "warrenctl node update --ingress "+shellWords(nodes))
+}
+
 // Token is a join token with the addresses of the managers that accept it.
 type Token struct {
 	Token    string   `json:"token"`

@@ -33,6 +33,9 @@ func (p *Plan) add(where, purpose, commands string) {
 
 // Remote returns a command for this computer that runs commands on the machine as root.
 func (m *Machine) Remote(commands string) string {
+	if m.Target == "" {
+		return "(" + commands + ")"
+	}
 	if m.Sudo {
 		commands = "sudo sh -c " + texts.ShellWord(commands)
 	}

@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/url"
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/software"
 	"github.com/cuemby/warren/internal/texts"
 )
 
@@ -25,7 +28,7 @@ import (
 // machine, or the names of packages in its repositories. Machine.Install does all this for packages
 // that are missing.
 type Source struct {
-	Packages    string `help:"Source of Warren's packages: a folder with .deb or .rpm files here, the URL of a package repository, or \"release\" for the files that were published with this version of warrenctl. Default: the repositories that the machines already use." placeholder:"FOLDER|URL|release"`
+	Packages    string `help:"Source of Warren's packages, which the cluster remembers: a folder with .deb or .rpm files here, the URL of a package repository, \"release\" for the files that were published with this version of warrenctl, or \"repositories\" for those that the machines already use. Default: the source that the cluster remembers, or else repositories." placeholder:"FOLDER|URL|release"`
 	PackagesKey string `type:"existingfile" help:"For a URL: file with the public key of the repository, as printed by \"gpg --armor --export\". Default: URL/warren.asc, if the URL begins with https." placeholder:"FILE"`
 }
 
@@ -46,7 +49,7 @@ func (s Source) Open(ctx context.Context, wanted string) (Packages, error) {
 		return nil, failure.Usagef("--packages-key is for a repository: give its URL with --packages")
 	}
 	switch {
-	case s.Packages == "":
+	case s.Packages == "" || s.Packages == "repositories":
 		return known{}, nil
 	case s.Packages == "release":
 		return openRelease(releases, wanted)
@@ -54,7 +57,7 @@ func (s Source) Open(ctx context.Context, wanted string) (Packages, error) {
 		return openRepository(ctx, s.Packages, s.PackagesKey)
 	}
 	if info, err := os.Stat(s.Packages); err != nil || !info.IsDir() {
-		return nil, failure.Usagef("--packages: %s is neither a folder, nor a URL, nor the word release", s.Packages)
+		return nil, failure.Usagef("--packages: %s is neither a folder, nor a URL, nor the word release or repositories", s.Packages)
 	}
 	return folder(s.Packages), nil
 }
@@ -73,19 +76,46 @@ type folder string
 
 // Offer copies the files to the machine.
 func (f folder) Offer(ctx context.Context, m *Machine, names ...string) ([]string, error) {
-	var files []string
+	files, err := f.files(m, names)
+	if err != nil {
+		return nil, err
+	}
+	return m.upload(ctx, files)
+}
+
+// files returns the paths of the packages' files for a machine.
+func (f folder) files(m *Machine, names []string) (files []string, err error) {
 	for _, name := range names {
 		pattern := m.pattern(name)
-		found, err := filepath.Glob(filepath.Join(string(f), pattern))
+		found, err := fs.Glob(os.DirFS(string(f)), pattern)
 		if err != nil {
 			return nil, err
 		}
 		if len(found) != 1 {
 			return nil, fmt.Errorf("%s: the folder %s must contain exactly one file %s, and has %d: `make packages` builds them", m.Name(), f, pattern, len(found))
 		}
-		files = append(files, found[0])
+		files = append(files, filepath.Join(string(f), found[0]))
 	}
-	return m.upload(ctx, files)
+	return files, nil
+}
+
+// fileVersion finds the version in the name of a package's file.
+var fileVersion = regexp.MustCompile(`^[a-z-]+(?:_(.+)_[^_]+\.deb|-([0-9].*)-[^-]+\.rpm)$`)
+
+// Versions returns the versions of the programs that a machine would get from a folder, and an error
+// if the folder lacks one of the packages. For other sources, it returns no versions.
+func Versions(from Packages, m *Machine, names []string) (versions []string, err error) {
+	f, ok := from.(folder)
+	if !ok {
+		return nil, nil
+	}
+	files, err := f.files(m, names)
+	for _, file := range files {
+		if parts := fileVersion.FindStringSubmatch(filepath.Base(file)); parts != nil {
+			versions = append(versions, software.ProgramVersion(parts[1]+parts[2]))
+		}
+	}
+	return versions, err
 }
 
 func (folder) Close() error { return nil }
@@ -99,15 +129,25 @@ type repository struct {
 // armor begins the form of a key that apt, dnf and zypper all accept.
 const armor = "-----BEGIN PGP PUBLIC KEY BLOCK-----"
 
-func openRepository(ctx context.Context, address, keyFile string) (Packages, error) {
+// repositoryURL checks the URL of a repository, and returns it without a slash at its end.
+func repositoryURL(address string) (string, error) {
 	u, err := url.Parse(address)
 	if err != nil {
-		return nil, failure.Usagef("--packages: the URL is wrong: %w", errors.Unwrap(err)) // the rest can contain a password
+		return "", failure.Usagef("--packages: the URL is wrong: %w", errors.Unwrap(err)) // the rest can contain a password
 	}
-	if u.User != nil {
-		return nil, failure.Usagef("--packages: the URL contains a password, which every user of the machines could read: configure this repository on the machines yourself, and leave out --packages")
+	if u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+		return "", failure.Usagef("--packages: the URL contains a password or a query, which every user of the machines and of the cluster could read: " +
+			"configure this repository on the machines yourself, and give --packages repositories")
 	}
-	r := &repository{url: strings.TrimSuffix(u.String(), "/")}
+	return strings.TrimSuffix(u.String(), "/"), nil
+}
+
+func openRepository(ctx context.Context, address, keyFile string) (Packages, error) {
+	address, err := repositoryURL(address)
+	if err != nil {
+		return nil, err
+	}
+	r := &repository{url: address}
 	switch {
 	case keyFile != "":
 		text, err := os.ReadFile(keyFile)
@@ -115,7 +155,7 @@ func openRepository(ctx context.Context, address, keyFile string) (Packages, err
 			return nil, err
 		}
 		r.key = string(text)
-	case u.Scheme != "https":
+	case !strings.HasPrefix(r.url, "https://"):
 		return nil, failure.Usagef("the key of the repository %s cannot be trusted without HTTPS: give it with --packages-key", r.url)
 	default:
 		if r.key, err = get(ctx, r.url+"/warren.asc"); err != nil {

@@ -28,6 +28,10 @@ const closeTimeout = 5 * time.Second
 // fails instead of asking for a password, because the standard input belongs to the script.
 const asRoot = `if [ "$(id -u)" = 0 ]; then exec sh -c "$0" sh "$@"; fi; exec sudo -n sh -c "$0" sh "$@"`
 
+// ownManager begins each script. It lets warrenctl use the manager on the machine, even if the
+// current context of root belongs to another cluster.
+const ownManager = "export WARREN_CONTEXT=local; "
+
 // Machine is a machine that is reached over SSH, or this computer.
 type Machine struct {
 	// Target is the machine as the user wrote it, such as root@m1 or a name from ~/.ssh/config. It
@@ -77,7 +81,7 @@ type Group struct {
 }
 
 // Connect opens a connection to each machine, one after another, because ssh may ask for a
-// password. All later commands use these connections.
+// password. All later commands use these connections. An empty target is this computer.
 func Connect(ctx context.Context, targets []string) (*Group, error) {
 	dir, err := os.MkdirTemp("", "warren-ssh-")
 	if err != nil {
@@ -99,7 +103,9 @@ func (g *Group) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	for _, m := range g.Machines {
-		_ = exec.CommandContext(ctx, "ssh", m.options("-O", "exit")...).Run() // ssh ends the connection soon anyway
+		if m.Target != "" {
+			_ = exec.CommandContext(ctx, "ssh", m.options("-O", "exit")...).Run() // ssh ends the connection soon anyway
+		}
 	}
 	return os.RemoveAll(g.dir)
 }
@@ -142,7 +148,7 @@ func (m *Machine) run(ctx context.Context, input io.Reader, script string, args 
 
 // execute does the same, but its errors do not name the machine.
 func (m *Machine) execute(ctx context.Context, input io.Reader, script string, args ...string) (string, error) {
-	words := append([]string{"sh", "-c", asRoot, script}, args...)
+	words := append([]string{"sh", "-c", asRoot, ownManager + script}, args...)
 	ssh := exec.CommandContext(ctx, words[0], words[1:]...)
 	if m.Target != "" {
 		for i, w := range words {
@@ -164,7 +170,7 @@ func (m *Machine) execute(ctx context.Context, input io.Reader, script string, a
 	switch {
 	case errors.Is(err, exec.ErrNotFound):
 		return "", errors.New("the program ssh is missing on this machine: install it (openssh-client)")
-	case errors.As(err, &exit) && exit.ExitCode() == sshFailed:
+	case m.Target != "" && errors.As(err, &exit) && exit.ExitCode() == sshFailed:
 		return "", fmt.Errorf("cannot connect: %s: check that `ssh %s` works", cmp.Or(said, "ssh says nothing more"), m.Target)
 	case strings.Contains(said, "sudo:") && m.Target == "":
 		return "", errors.New("this needs root: run the command with sudo")

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/specflags"
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/pki"
@@ -223,6 +224,7 @@ func Cluster(c *warrenv1.GetClusterResponse, now time.Time) string {
 	if spec.GetImageSpaceBytes() > 0 {
 		p.say("Image space", Memory(int64(spec.GetImageSpaceBytes())))
 	}
+	p.say("Packages", PackageSource(spec.GetPackages()))
 	if spec.GetRefuseExpiredNodes() {
 		p.say("Expired nodes", "refused until they join again")
 	}
@@ -230,6 +232,20 @@ func Cluster(c *warrenv1.GetClusterResponse, now time.Time) string {
 		p.say("Task history", count(int(spec.GetTaskHistory()), "ended task", "ended tasks")+" for each slot")
 	}
 	return p.String()
+}
+
+// PackageSource describes where a cluster's packages come from. It is empty if the cluster remembers
+// no source.
+func PackageSource(source *warrenv1.PackageSource) string {
+	switch {
+	case source.GetFolder() != nil:
+		return output.OneLine("the folder " + source.GetFolder().GetPath() + " on " + source.GetFolder().GetComputer())
+	case source.GetRepository() != nil:
+		return output.OneLine("the repository " + source.GetRepository().GetUrl())
+	case source.GetRelease():
+		return "the published release"
+	}
+	return ""
 }
 
 // fields adds to the page the fields of a service that are set, under the headings of their groups.

@@ -186,7 +186,8 @@ func IngressProblem(s state.Snapshot) string {
 		installed = installed || netconfig.RunsIngress(n)
 	}
 	if !installed {
-		return "no node receives web requests: install the package warren-ingress on the nodes to which the host names point, with `apt install warren-ingress`"
+		return "no node receives web requests: install the package warren-ingress on the nodes to which the host names point, with " +
+			"`warrenctl machine add --ingress root@NODE`, or from a repository with `apt install warren-ingress`"
 	}
 	if netconfig.CertificateNode(s) == nil {
 		if refused := refusedIngress(s); len(refused) > 0 {

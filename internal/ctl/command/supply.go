@@ -1,0 +1,176 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/cuemby/warren/internal/ctl/machines"
+	"github.com/cuemby/warren/internal/ctl/view"
+	"github.com/cuemby/warren/internal/texts"
+	"github.com/cuemby/warren/internal/version"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// rememberTimeout limits the calls that store the source of the packages. After `cluster create`, they
+// are the first calls from this computer, so a firewall may drop them.
+const rememberTimeout = 20 * time.Second
+
+// supply is where a command gets Warren's packages from: the source that the user has given, or else
+// the one that the cluster remembers.
+type supply struct {
+	flags    machines.Source
+	given    bool
+	packages machines.Packages
+	source   *warrenv1.PackageSource // nil for the repositories that the machines already use
+}
+
+// openSupply opens the source that the flags name. `release` is the version for the source "release".
+func openSupply(ctx context.Context, flags machines.Source, release string) (*supply, error) {
+	packages, err := flags.Open(ctx, release)
+	if err != nil {
+		return nil, err
+	}
+	p := &supply{flags: flags, given: flags.Packages != "", packages: packages}
+	if p.source, err = machines.Describe(packages); err != nil {
+		p.close()
+		return nil, err
+	}
+	return p, nil
+}
+
+func (p *supply) close() { _ = p.packages.Close() } // at worst, temporary files stay
+
+// recall opens the source that the cluster remembers, unless the user has given one.
+func (p *supply) recall(s *Session, remembered *warrenv1.PackageSource, release string) error {
+	if p.given || remembered == nil {
+		return nil
+	}
+	packages, err := machines.Reopen(remembered, release)
+	if err != nil {
+		return fmt.Errorf("the cluster gets its packages from %s, but %s: give a source with --packages, such as `--packages dist` after `make packages`",
+			view.PackageSource(remembered), err.Error())
+	}
+	p.packages, p.source = packages, remembered
+	s.Err.Printf("The packages come from %s.", view.PackageSource(remembered))
+	return nil
+}
+
+// prepare chooses the source for the packages that machines lack, and checks that a folder contains
+// them in the version of the cluster. `cluster` is nil if it does not exist yet.
+func (p *supply) prepare(s *Session, cluster *warrenv1.GetClusterResponse, group []*machines.Machine, wanted func(*machines.Machine) []string) error {
+	if !slices.ContainsFunc(group, func(m *machines.Machine) bool { return len(m.Missing(wanted(m))) > 0 }) {
+		return nil
+	}
+	running := ""
+	for _, m := range cluster.GetManagers() {
+		if m.GetLeader() || running == "" {
+			running = m.GetVersion()
+		}
+	}
+	if err := p.recall(s, cluster.GetCluster().GetSpec().GetPackages(), running); err != nil {
+		return fmt.Errorf("nothing was changed: %w", err)
+	}
+	other := ""
+	for _, m := range group {
+		versions, err := machines.Versions(p.packages, m, m.Missing(wanted(m)))
+		if err != nil {
+			return fmt.Errorf("nothing was changed: %w", err)
+		}
+		if i := slices.IndexFunc(versions, func(v string) bool { return v != running }); i >= 0 && running != "" {
+			other = versions[i]
+		}
+	}
+	if other == "" {
+		return nil
+	}
+	differs := fmt.Sprintf("%s has version %s, and the cluster runs %s", view.PackageSource(p.source), version.Display(other), version.Display(running))
+	if !p.given {
+		return fmt.Errorf("nothing was changed: %s: run `warrenctl cluster upgrade` first, or give --packages with a folder that has version %s", differs, version.Display(running))
+	}
+	s.warn([]string{differs + ": run `warrenctl cluster upgrade` afterwards"})
+	return nil
+}
+
+// sshTargets returns how ssh has reached the machines, by their hostnames.
+func sshTargets(group []*machines.Machine) map[string]string {
+	targets := map[string]string{}
+	for _, m := range group {
+		if machines.IsPlainTarget(m.Target) {
+			targets[m.Hostname] = m.Target
+		}
+	}
+	return targets
+}
+
+// apply replaces the source in spec if the user has given one. If upgrades from the source need SSH, it
+// also adds the targets.
+func (p *supply) apply(spec *warrenv1.ClusterSpec, targets map[string]string) {
+	all := maps.Collect(maps.All(spec.GetPackages().GetSshTargets()))
+	maps.Copy(all, targets)
+	if p.given {
+		spec.Packages = proto.CloneOf(p.source)
+	}
+	if copiesFiles(spec.GetPackages()) {
+		spec.Packages.SshTargets = all
+	}
+}
+
+// copiesFiles reports whether machines get the packages of a source from this computer.
+func copiesFiles(source *warrenv1.PackageSource) bool {
+	return source.GetFolder() != nil || source.GetRelease()
+}
+
+// remember stores the source and the targets of ssh in the cluster, whose spec was `before`. The
+// machines are complete by now, so a failure is only a warning.
+func (p *supply) remember(ctx context.Context, s *Session, before *warrenv1.ClusterSpec, plan *machines.Plan, targets map[string]string) {
+	after := &warrenv1.ClusterSpec{Packages: proto.CloneOf(before.GetPackages())}
+	if plan != nil {
+		targets = nil // no command stores them alone
+	}
+	p.apply(after, targets)
+	if proto.Equal(before.GetPackages(), after.GetPackages()) {
+		return
+	}
+	if plan != nil {
+		command := "warrenctl cluster update --packages " + texts.ShellWord(p.flags.Packages)
+		if p.flags.PackagesKey != "" {
+			command += " --packages-key " + texts.ShellWord(p.flags.PackagesKey)
+		}
+		plan.Here("let the cluster remember where its packages come from", command)
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, rememberTimeout)
+	defer cancel()
+	if err := retry(func() error { return p.store(ctx, s, targets) }); err != nil {
+		s.warn([]string{"the cluster does not remember where its packages come from: " + err.Error() + ": when `warrenctl cluster info` works, run this command again"})
+	}
+}
+
+// store writes the source and the targets. It drops the targets of machines that have left.
+func (p *supply) store(ctx context.Context, s *Session, targets map[string]string) error {
+	res, err := s.Client.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
+	if err != nil {
+		return err
+	}
+	nodes, err := s.ListNodes(ctx)
+	if err != nil {
+		return err
+	}
+	members := map[string]bool{}
+	for _, e := range nodes {
+		members[nodeName(e.GetNode())] = true
+	}
+	for _, m := range res.GetManagers() {
+		members[managerName(m)] = true
+	}
+	spec := proto.CloneOf(res.GetCluster().GetSpec())
+	maps.DeleteFunc(spec.GetPackages().GetSshTargets(), func(hostname, _ string) bool { return !members[hostname] })
+	p.apply(spec, targets)
+	_, err = s.Client.Cluster.UpdateCluster(ctx, &warrenv1.UpdateClusterRequest{Spec: spec, Version: res.GetCluster().GetMeta().GetVersion()})
+	return err
+}

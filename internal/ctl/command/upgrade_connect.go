@@ -1,0 +1,112 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/machines"
+	"github.com/cuemby/warren/internal/pki"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// recall opens the folder or the release that the cluster remembers. A repository needs nothing from
+// this computer, because the machines already use it.
+func (u *upgrade) recall() error {
+	if !copiesFiles(u.spec.GetPackages()) {
+		return nil
+	}
+	err := u.from.recall(u.Session, u.spec.GetPackages(), u.release())
+	switch {
+	case err == nil:
+		return nil
+	case u.OS: // the updates of the systems do not depend on it
+		u.warn([]string{"Warren itself is upgraded only from the machines' repositories: " + err.Error()})
+		return nil
+	}
+	return fmt.Errorf("nothing was changed: %w", err)
+}
+
+// remember lets the cluster remember the source and the targets of ssh that have just worked.
+func (u *upgrade) remember(ctx context.Context) {
+	var targets map[string]string
+	if u.group != nil {
+		targets = sshTargets(u.group.Machines)
+	}
+	u.from.remember(ctx, u.Session, u.spec, nil, targets)
+}
+
+// connect opens connections to the machines whose agents cannot upgrade them. If packages come from
+// somewhere else than the machines' repositories, these are all machines.
+func (u *upgrade) connect(ctx context.Context, cluster string) error {
+	var need []*upgradeTarget
+	var unreached, ssh []string
+	for _, t := range u.targets {
+		if u.from.source == nil && slices.Contains(t.node.GetFacts().GetFeatures(), warrenv1.AgentFeature_AGENT_FEATURE_UPGRADES) {
+			continue
+		}
+		target, ok := u.sshTarget(t)
+		if !ok {
+			unreached = append(unreached, t.name)
+		}
+		need, ssh = append(need, t), append(ssh, target)
+	}
+	switch names := strings.Join(unreached, ", "); {
+	case len(need) == 0:
+		return nil
+	case names != "" && u.from.source != nil:
+		return failure.Usagef("nothing was changed: the packages must reach these machines over SSH: %s: give --ssh root@{hostname}, or --packages repositories if the machines' repositories contain Warren", names)
+	case names != "":
+		return fmt.Errorf("nothing was changed: these machines have no agent that can upgrade them: %s: give --ssh root@{hostname} to upgrade them over SSH", names)
+	}
+	var err error
+	if u.group, err = machines.Connect(ctx, ssh); err != nil {
+		if u.SSH == "" && slices.ContainsFunc(ssh, func(target string) bool { return target != "" }) {
+			return fmt.Errorf("%w\nTo log in to the machines in another way, give --ssh, such as --ssh admin@{address}", err)
+		}
+		return err
+	}
+	if err := each(u.group.Machines, func(m *machines.Machine) error { return m.Check(ctx) }); err != nil {
+		return err
+	}
+	for i, t := range need {
+		t.over = u.group.Machines[i]
+		if !t.is(cluster, t.over.Agent, t.over.Manager) {
+			return fmt.Errorf("nothing was changed: %s is not the machine %s of this cluster: give --ssh with a target that reaches it, such as root@{address}", t.over.Name(), t.name)
+		}
+	}
+	return nil
+}
+
+// sshTarget returns how to reach a machine, and reports whether this is known. The target is empty if
+// the command runs on this machine, and gives it the packages directly.
+func (u *upgrade) sshTarget(t *upgradeTarget) (target string, ok bool) {
+	if u.SSH != "" {
+		target = strings.NewReplacer("{hostname}", t.name, "{address}", t.address()).Replace(u.SSH)
+	} else if remembered := u.spec.GetPackages().GetSshTargets()[t.name]; machines.IsPlainTarget(remembered) {
+		target = remembered
+	}
+	if u.from.source != nil && isThisMachine(t.name) && (target == "" || os.Geteuid() == 0) {
+		return "", true
+	}
+	return target, target != ""
+}
+
+// isThisMachine reports whether this computer has the hostname and the data folder of Warren's daemons.
+func isThisMachine(hostname string) bool {
+	own, _ := os.Hostname()
+	_, err := os.Stat("/var/lib/warren")
+	return own == hostname && err == nil
+}
+
+// is reports whether one of the identities that were found on a machine belongs to the target. There
+// are none if the daemons have other data folders, and then nothing contradicts the user's target.
+func (t *upgradeTarget) is(cluster string, agent, manager *pki.Identity) bool {
+	if agent != nil && t.node != nil {
+		return agent.Cluster == cluster && agent.Name == t.node.GetMeta().GetId()
+	}
+	return manager == nil || manager.Cluster == cluster && manager.Name == t.manager.GetId()
+}
