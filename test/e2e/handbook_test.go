@@ -94,7 +94,7 @@ func TestFindCommandsOnDocumentationPage(t *testing.T) {
 }
 
 // TestGettingStartedPage runs all commands in docs/getting-started.md, and then those in README.md,
-// on the computer of a user, who can log in to the new machines m1, m2 and m3 over SSH.
+// on the machine m1, from which a user can log in to it and to the new machines m2 and m3 over SSH.
 //
 // Commands stand in blocks with the language sh. If the line above a block ends in "fails:", the
 // commands must end with exit code 1. A block without a language is the output of the commands
@@ -177,6 +177,8 @@ type reader struct {
 	t   *testing.T
 	lab *machine.Lab
 	own *machine.Machine // the computer of the reader
+	// installed is set after "make install", which refuses to run again when the cluster has grown.
+	installed bool
 }
 
 // letIn runs on the reader's computer. It prints the public key with which the reader logs in.
@@ -184,11 +186,11 @@ const letIn = `ssh-keygen -q -t ed25519 -N "" -f /root/.ssh/id_ed25519
 echo "StrictHostKeyChecking accept-new" >/root/.ssh/config
 cat /root/.ssh/id_ed25519.pub`
 
-// prepare boots the reader's computer, with Warren's repository after "make packages", and three
-// new machines. They have no apt sources, and their agents may pull images from the test registry
+// prepare boots the reader's computer, with Warren's repository after "make packages", and two
+// more machines. They have no apt sources, and their agents may pull images from the test registry
 // over plain HTTP.
 func (r *reader) prepare(ctx context.Context) error {
-	machines, err := r.lab.BootAll(ctx, "own", "m1", "m2", "m3")
+	machines, err := r.lab.BootAll(ctx, "m1", "m2", "m3")
 	if err != nil {
 		return err
 	}
@@ -197,7 +199,7 @@ func (r *reader) prepare(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w\n%s", err, key)
 	}
-	for _, m := range machines[1:] {
+	for _, m := range machines {
 		for path, text := range map[string]string{
 			"/etc/apt/sources.list":                                    "",
 			"/root/.ssh/authorized_keys":                               key,
@@ -214,22 +216,51 @@ func (r *reader) prepare(ctx context.Context) error {
 			return fmt.Errorf("%w\n%s", err, out)
 		}
 	}
-	return putBuild(r.own.HostPath("/root"))
+	return putBuild(r.own.HostPath("/root"), packages)
 }
 
-// putBuild fills a folder with the results of "make packages": the packages in dist, and warrenctl
-// in bin. "make test-packages" has built the packages in the same way.
-func putBuild(folder string) error {
-	debs, err := filepath.Glob(filepath.Join(packages, "*.deb"))
+func init() { commands["checkout"] = tell(putCheckout) }
+
+// putCheckout runs the script command "checkout [--next] M...". It makes /root on the machines look like
+// Warren's repository after "make packages", or with --next, after the same for a later release.
+func putCheckout(s *story, names []string) error {
+	from := packages
+	if len(names) > 0 && names[0] == "--next" {
+		from, names = packagesOfNext, names[1:]
+	}
+	for _, name := range names {
+		m, err := s.machine(name)
+		if err != nil {
+			return err
+		}
+		if err := putBuild(m.HostPath("/root"), from); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// putBuild fills a folder with what "make packages" leaves in Warren's repository: the packages of the
+// folder `from` in dist, warrenctl in bin, and the script of "make install".
+func putBuild(folder, from string) error {
+	pattern := "*.deb"
+	if from == packagesOfNext { // it also contains the current packages
+		pattern = "*_999.*.deb"
+	}
+	debs, err := filepath.Glob(filepath.Join(from, pattern))
 	if err != nil || len(debs) == 0 {
 		return fmt.Errorf("run \"make test-packages\" first: %w", errors.Join(err, os.ErrNotExist))
 	}
-	dist, bin := filepath.Join(folder, "dist"), filepath.Join(folder, "bin")
-	err = errors.Join(os.Mkdir(dist, 0o755), os.Mkdir(bin, 0o755))
+	files := map[string]string{"bin/warrenctl": filepath.Join(built, "warrenctl"), "packaging/install.sh": "../../packaging/install.sh"}
 	for _, deb := range debs {
-		err = errors.Join(err, copyProgram(filepath.Join(dist, filepath.Base(deb)), deb))
+		files["dist/"+filepath.Base(deb)] = deb
 	}
-	return errors.Join(err, copyProgram(filepath.Join(bin, "warrenctl"), filepath.Join(built, "warrenctl")))
+	err = os.RemoveAll(filepath.Join(folder, "dist"))
+	for to, file := range files {
+		to = filepath.Join(folder, to)
+		err = errors.Join(err, os.MkdirAll(filepath.Dir(to), 0o755), copyProgram(to, file))
+	}
+	return err
 }
 
 // do runs a block of commands, or writes a file. The result reports whether the exit code and the
@@ -255,17 +286,25 @@ func (r *reader) do(ctx context.Context, path string, s step) bool {
 	return true
 }
 
-// run runs commands in a shell. The packages already exist, so "make packages" runs as a dry run
-// (make -n) on this host.
+// run runs commands in a shell. The packages already exist, and the test machines have no compiler. So
+// a target of make must only be listed by "make help", and "make install" runs its last step.
 func (r *reader) run(ctx context.Context, commands string, fails bool) (string, error) {
-	if first, rest, _ := strings.Cut(commands, "\n"); strings.HasPrefix(first, "make packages") {
-		first, _, _ = strings.Cut(first, "#")
-		arguments := append([]string{"-C", "../..", "--dry-run"}, strings.Fields(first)[1:]...)
-		if printed, err := exec.CommandContext(ctx, "make", arguments...).CombinedOutput(); err != nil {
-			return string(printed), err
+	lines := strings.Split(commands, "\n")
+	for i, line := range lines {
+		words := strings.Fields(line)
+		if len(words) < 2 || words[0] != "make" {
+			continue
 		}
-		commands = rest
+		help, err := exec.CommandContext(ctx, "make", "-C", "../..", "help").CombinedOutput()
+		if err != nil || !strings.Contains(string(help), "make "+words[1]+" ") {
+			return string(help), errors.Join(err, fmt.Errorf("\"make help\" does not list %s", words[1]))
+		}
+		lines[i] = ""
+		if words[1] == "install" && !r.installed {
+			lines[i], r.installed = "packaging/install.sh dist", true
+		}
 	}
+	commands = strings.Join(lines, "\n")
 	script := "cd /root; set -e; exec 2>&1\n" + commands + "\n"
 	if fails {
 		script = "cd /root; exec 2>&1\n" + commands + "\nstatus=$?; [ $status = 1 ] || { echo ended with $status; exit 1; }\n"
