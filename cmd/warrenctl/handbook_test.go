@@ -357,3 +357,35 @@ func TestDocumentationListsAllEventTypes(t *testing.T) {
 		}
 	}
 }
+
+// commitID matches an abbreviated or whole id of a commit as a word of its own. Digests of images
+// and parts of IPv6 addresses follow a colon, and do not match.
+var commitID = regexp.MustCompile("(?:^|[\\s(`])([0-9a-f]{7,40})(?:$|[\\s).,;`])")
+
+// namedCommits returns the ids of commits in a text. Words and numbers are not ids: an id has both
+// digits and letters.
+func namedCommits(text string) (ids []string) {
+	for _, found := range commitID.FindAllStringSubmatch(text, -1) {
+		if strings.ContainsAny(found[1], "0123456789") && strings.ContainsAny(found[1], "abcdef") {
+			ids = append(ids, found[1])
+		}
+	}
+	return ids
+}
+
+// TestDocumentationNamesNoCommit checks the pages for users, who know versions only by number.
+func TestDocumentationNamesNoCommit(t *testing.T) {
+	const example = "Agents of 80cac161 (or `9caa48d`) run nginx@sha256:3e816162f46f with 1073741824 bytes, defaced."
+	if ids := namedCommits(example); !slices.Equal(ids, []string{"80cac161", "9caa48d"}) {
+		t.Fatalf("found %q in the example", ids)
+	}
+	references, err := filepath.Glob("../../docs/reference/*.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for path, page := range handbook(t, append(references, "../../CHANGELOG.md", "../../SECURITY.md")...) {
+		if ids := namedCommits(page); len(ids) > 0 && !strings.Contains(path, "/design/") {
+			t.Errorf("%s names the commits %q: write the number of the version", path, ids)
+		}
+	}
+}
