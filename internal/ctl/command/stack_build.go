@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/ctl/compose"
@@ -54,8 +55,9 @@ func (c *StackDeploy) build(ctx context.Context, s *Session, stack *compose.Stac
 	if err != nil {
 		return err
 	}
+	// The users of a stack may not list nodes. They build for the platforms in the file, or for their own.
 	nodes, err := s.ListNodes(ctx)
-	if err != nil {
+	if err != nil && connect.CodeOf(err) != connect.CodePermissionDenied {
 		return err
 	}
 	p := s.pusher(c.Quiet)
