@@ -188,8 +188,10 @@ func (s *serviceConverter) rights() {
 			to.NoNewPrivileges = value != "false"
 		case name == "seccomp" && value == "unconfined":
 			to.Seccomp = warrenv1.SeccompProfile_SECCOMP_PROFILE_UNCONFINED
-		case name == "label", name == "apparmor" && value == "unconfined":
-			s.note(at, "security_opt", "%s is ignored: SELinux and AppArmor do not confine Warren's containers", option)
+		case name == "label":
+			s.note(at, "security_opt", "%s is ignored: SELinux does not confine Warren's containers", option)
+		case name == "apparmor" && value == "unconfined":
+			s.note(at, "security_opt", "%s is ignored: to turn off AppArmor, add seccomp=unconfined, which turns off both", option)
 		default:
 			s.refuse(at, "security_opt", "security_opt: "+option, "only no-new-privileges and seccomp=unconfined are known: remove it")
 		}
