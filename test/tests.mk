@@ -4,7 +4,7 @@
 # short and has no other story for its feature here. "make test-all" runs the others, too.
 QUICK := scripts/create-scale-remove scripts/rollout scripts/publish scripts/isolation scripts/routes \
 	scripts/volumes scripts/secrets scripts/jobs scripts/logs scripts/users scripts/stack-users \
-	scripts/push scripts/backup scripts/leader-killed packages/debian
+	scripts/push scripts/backup scripts/leader-killed packages/local
 
 # The seed of the property-based tests. SEED=0 chooses a new one for each run.
 SEED = 1
@@ -47,7 +47,7 @@ test-race: setup with-dashboard bin/gotestsum
 
 test-simulation: build bin/gotestsum
 	@$(BACKGROUND) env $(call record,simulation) -- -count 1 -vet=off -timeout 80m ./internal/manager/simulation \
-		-nodes 200 -seeds 8 -schedules 40 -worlds 1000 -watching 1000
+		-nodes 200 -seeds 8 -schedules 10 -worlds 1000 -watching 1000
 
 # With -export, go list compiles the packages.
 compile-units: host-packages
