@@ -27,8 +27,11 @@ var composeFile string
 // webReplicas is the number of replicas of the service web in compose.yaml.
 const webReplicas = 3
 
-// listTasks lists the tasks of the stack, with the columns that fit the picture.
-const listTasks = `warrenctl stack ps shop --format 'table {{.Name}}\t{{.Node}}\t{{.CurrentState}}'`
+// These commands show only the columns that the picture needs.
+const (
+	listTasks    = `warrenctl stack ps shop --format 'table {{.Name}}\t{{.Node}}\t{{.CurrentState}}'`
+	listManagers = `warrenctl manager ls --format 'table {{.Hostname}}\t{{.Status}}'`
+)
 
 // demo contains the machines of the demo's cluster, and the settings for printing.
 type demo struct {
@@ -160,7 +163,7 @@ func (d *demo) order(item string) string {
 // lose cuts the power of the first machine, and shows what the other two do.
 func (d *demo) lose(ctx context.Context) error {
 	d.heading(lost)
-	leader, err := d.m2.Run(ctx, "sh", "-c", `warrenctl manager ls | awk '$3 == "Leader" { printf $2 }'`)
+	leader, err := d.m2.Run(ctx, "sh", "-c", listManagers+` | awk '$2 == "Leader" { printf $1 }'`)
 	if err != nil {
 		return err
 	}
@@ -175,7 +178,7 @@ func (d *demo) lose(ctx context.Context) error {
 	if err := d.awaitReport(ctx); err != nil {
 		return err
 	}
-	if err := d.onAll(ctx, d.m2, "warrenctl manager ls", listTasks, d.order("cheese")); err != nil {
+	if err := d.onAll(ctx, d.m2, listManagers, listTasks, d.order("cheese")); err != nil {
 		return err
 	}
 	d.remark("volumes are not replicated: if m3 is lost, the database waits until m3 returns or you restore a backup")
