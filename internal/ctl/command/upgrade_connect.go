@@ -10,6 +10,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/failure"
 	"github.com/cuemby/warren/internal/ctl/machines"
 	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -40,12 +41,16 @@ func (u *upgrade) remember(ctx context.Context) {
 }
 
 // connect opens connections to the machines whose agents cannot upgrade them. If packages come from
-// somewhere else than the machines' repositories, these are all machines.
+// somewhere else than the machines' repositories, or a manager is too old to pass the steps to agents,
+// these are all machines.
 func (u *upgrade) connect(ctx context.Context, cluster string) error {
 	var need []*upgradeTarget
 	var unreached, ssh []string
+	oldManager := slices.ContainsFunc(u.targets, func(t *upgradeTarget) bool {
+		return slices.Contains([]string{"v0.1.0", "v0.2.0"}, version.Display(t.manager.GetVersion()))
+	})
 	for _, t := range u.targets {
-		if u.from.source == nil && slices.Contains(t.node.GetFacts().GetFeatures(), warrenv1.AgentFeature_AGENT_FEATURE_UPGRADES) {
+		if u.from.source == nil && !oldManager && slices.Contains(t.node.GetFacts().GetFeatures(), warrenv1.AgentFeature_AGENT_FEATURE_UPGRADES) {
 			continue
 		}
 		target, ok := u.sshTarget(t)
@@ -59,6 +64,8 @@ func (u *upgrade) connect(ctx context.Context, cluster string) error {
 		return nil
 	case names != "" && u.from.source != nil:
 		return failure.Usagef("nothing was changed: the packages must reach these machines over SSH: %s: give --ssh root@{hostname}, or --packages repositories if the machines' repositories contain Warren", names)
+	case names != "" && oldManager:
+		return fmt.Errorf("nothing was changed: managers older than 0.3.0 cannot let agents upgrade their machines: %s: give --ssh root@{hostname} to upgrade them over SSH", names)
 	case names != "":
 		return fmt.Errorf("nothing was changed: these machines have no agent that can upgrade them: %s: give --ssh root@{hostname} to upgrade them over SSH", names)
 	}
