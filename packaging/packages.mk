@@ -12,6 +12,13 @@ install: ARCHES := $(HOST)
 install: packages ## Make the packages for this machine, install them, and make it a cluster
 	@$(SUDO) ./packaging/install.sh dist
 
+# If this machine cannot run Warren, "make install" stops before it builds anything.
+ifneq ($(filter install,$(MAKECMDGOALS)),)
+build with-dashboard bin/nfpm $(PAGE)/node_modules: | installable
+endif
+installable:
+	@./packaging/install.sh --check
+
 PLATFORMS := $(ARCHES:%=linux/%) $(ARCHES:%=darwin/%) $(ARCHES:%=windows/%)
 release: packaged ## Make everything that a release publishes in dist/release (KEY=id of your gpg key)
 	@$(call with-identity,$(VERSION)) KEY='$(KEY)' ./packaging/release.sh build/documents dist/release $(PLATFORMS)
