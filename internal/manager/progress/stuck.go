@@ -176,10 +176,21 @@ func refusal(s state.Snapshot, service *warrenv1.Service, slots []slot.Slot, in 
 	last := in.Ended[0]
 	at := last.GetMeta().GetUpdatedAt().AsTime()
 	wait := in.NotBefore(service, service.GetRevision(), at).Sub(at)
-	if wait < refusedWait || wait < slot.LongestBackOff && in.Number != 0 && !allRefused(s, service, slots) {
+	if wait < refusedWait || wait < slot.LongestBackOff && in.Number != 0 && !allRefused(s, service, slots) && !triedAgain(in, wait) {
 		return nil
 	}
 	return &obstacle{reason.Of(last.GetStatus()), at, false}
+}
+
+// triedAgain reports whether the managers have tried a node a second time, and the first ended tasks
+// of the slot are deleted, so that allRefused can no longer see all nodes that have refused. The wait
+// shows how many tasks there were, because it doubles with each of them from the second one on.
+func triedAgain(in *slot.Slot, wait time.Duration) bool {
+	nodes := map[string]bool{}
+	for _, t := range in.Ended {
+		nodes[t.GetNodeId()] = true
+	}
+	return len(nodes) < len(in.Ended) && wait>>(len(in.Ended)-1) >= slot.ShortestBackOff
 }
 
 // refused reports whether a node could not start a task of the current revision, for a cause that

@@ -105,6 +105,8 @@ func TestServiceStuckOnlyAfterEqualFailures(t *testing.T) {
 		"the next try is in progress":                 {web, with(refusals(noImage, "n1", "n1", "n1"), n1, statetest.Task("b", "web", 1, "n1", statetest.In(preparing))), 0, 0},
 		"one node of a global service":                {statetest.Global("web"), with(global(refusals(noImage, "n1", "n1", "n1")), n1, n2, statetest.Task("b", "web", 0, "n2")), noImage, 1},
 		"many refusals in a large cluster":            {web, with(refusals(noImage, "n1", "n1", "n1", "n1", "n1", "n1", "n1", "n1", "n1"), n1, n2), noImage, 127},
+		"the first refusals are deleted":              {web, with(refusals(noImage, "n2", "n1", "n1", "n1", "n1", "n1", "n1")[2:], n1, n2), noImage, 31},
+		"deleted refusals, and untried nodes":         {web, with(refusals(noImage, "n3", "n4", "n5", "n6", "n7", "n8", "n1")[2:], n1, n2), 0, 0},
 		"no folder to mount":                          {web, with(refusals(warrenv1.ReasonCode_REASON_CODE_MOUNT_SOURCE_MISSING, "n1", "n1", "n1"), n1), warrenv1.ReasonCode_REASON_CODE_MOUNT_SOURCE_MISSING, 1},
 		"the program of a job need not listen":        {statetest.Job("web", 1), []state.Object{n1, deaf}, 0, 0},
 		"a job fails by itself":                       {statetest.Job("web", 1), with(refusals(noImage, "n1", "n1", "n1"), n1), 0, 0},
