@@ -20,7 +20,7 @@ test-all: test ## Run "make test", and then all other stories, the race detector
 	@$(MAKE) test-rest
 
 test-rest: can-run
-	@$(call timed,other stories,$(MAKE) test-stories test-debian13 compile-race test-simulation packages-lint lint)
+	@$(call timed,other stories,$(MAKE) test-stories test-debian13 test-demo compile-race test-simulation packages-lint lint)
 	@$(call timed,race detector,$(MAKE) test-race)
 	@./test/report.sh quick units stories debian13 simulation race
 
@@ -36,6 +36,11 @@ test-stories: setup test-packages bin/gotestsum bin/pebble
 test-debian13: setup host-packages bin/gotestsum
 	@WARREN_TEST_DEBIAN=trixie ./test/setup.sh
 	@WARREN_TEST_DEBIAN=trixie $(call stories,debian13,-run '^TestInstalledPackages$$/^debian$$')
+
+# The demo fails if the cluster does not do what it says.
+test-demo: demo-setup with-dashboard
+	@$(COMPILE) -o build/demo ./test/demo
+	@$(SUDO) ./build/demo >build/demo.log 2>&1 || { cat build/demo.log; exit 1; }
 
 # Many packages mostly wait for the kernel or for timers, so more of them run than there are processors.
 test-units: setup with-dashboard bin/gotestsum
