@@ -8,7 +8,6 @@ import (
 	"debug/buildinfo"
 	"encoding/json"
 	"fmt"
-	"log"
 	"maps"
 	"os"
 	"path"
@@ -117,9 +116,11 @@ func run(version, lockFile string, programs []string) error {
 
 func main() {
 	if len(os.Args) < 4 {
-		log.Fatal("usage: sbom VERSION PACKAGE-LOCK PROGRAM...")
+		fmt.Fprintln(os.Stderr, "usage: sbom VERSION PACKAGE-LOCK PROGRAM...")
+		os.Exit(2) //nolint:forbidigo // this is main
 	}
 	if err := run(os.Args[1], os.Args[2], os.Args[3:]); err != nil {
-		log.Fatal(err)
+		fmt.Fprintln(os.Stderr, "sbom:", err)
+		os.Exit(1) //nolint:forbidigo // this is main
 	}
 }

@@ -57,7 +57,7 @@ type release struct {
 	sums    map[string]string // the SHA-256 digests of the files; nil before the first download
 }
 
-func openRelease(address, version string) (Packages, error) {
+func openRelease(version string) (Packages, error) {
 	const build = "build the packages with `make packages`, and use --packages dist"
 	if !releaseVersion.MatchString(version) {
 		return nil, failure.Usagef("%s is not the version of a release, so no packages were published for it: %s", version, build)
@@ -66,7 +66,7 @@ func openRelease(address, version string) (Packages, error) {
 	if err != nil || len(key) == 0 {
 		return nil, failure.Usagef("this warrenctl is not from a release, so it lacks the key that verifies one: use the published warrenctl, or %s", build)
 	}
-	address = strings.TrimSuffix(cmp.Or(os.Getenv(mirrorVariable), address), "/")
+	address := strings.TrimSuffix(cmp.Or(os.Getenv(mirrorVariable), releases), "/")
 	if !plainURL.MatchString(address) {
 		return nil, failure.Usagef("%s must be a URL such as https://mirror.example/warren, without a password or a query", mirrorVariable)
 	}

@@ -73,7 +73,7 @@ func (p *published) sign(key *openpgp.Entity, file string) {
 }
 
 func (p *published) open() *release {
-	packages, err := openRelease(releases, publishedVersion)
+	packages, err := openRelease(publishedVersion)
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -157,12 +157,12 @@ func TestReleaseImportsKeyForRPM(t *testing.T) {
 }
 
 func TestReleaseNeedsKeyAndPlainURL(t *testing.T) {
-	if _, err := openRelease(releases, "v1.2.0"); err == nil || !strings.Contains(err.Error(), "use the published warrenctl") {
+	if _, err := openRelease("v1.2.0"); err == nil || !strings.Contains(err.Error(), "use the published warrenctl") {
 		t.Errorf("without a key: %v", err)
 	}
 	publish(t)
 	t.Setenv(mirrorVariable, "https://me:secret@mirror.example")
-	if _, err := openRelease(releases, "v1.2.0"); err == nil || strings.Contains(err.Error(), "secret") {
+	if _, err := openRelease("v1.2.0"); err == nil || strings.Contains(err.Error(), "secret") {
 		t.Errorf("with a password: %v", err)
 	}
 }

@@ -54,7 +54,7 @@ func Reopen(source *warrenv1.PackageSource, wanted string) (Packages, error) {
 		}
 		return &repository{url: address, key: source.GetRepository().GetKey()}, nil
 	case source.GetRelease():
-		return openRelease(releases, wanted)
+		return openRelease(wanted)
 	}
 	return nil, errors.New("this version of warrenctl does not know this kind of source")
 }

@@ -52,7 +52,7 @@ func (s Source) Open(ctx context.Context, wanted string) (Packages, error) {
 	case s.Packages == "" || s.Packages == "repositories":
 		return known{}, nil
 	case s.Packages == "release":
-		return openRelease(releases, wanted)
+		return openRelease(wanted)
 	case remote:
 		return openRepository(ctx, s.Packages, s.PackagesKey)
 	}
