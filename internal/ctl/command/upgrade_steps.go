@@ -193,23 +193,18 @@ func (u *upgrade) check(ctx context.Context) error {
 
 func (u *upgrade) checkOne(ctx context.Context, t *upgradeTarget) (err error) {
 	check := &warrenv1.UpgradeNodeRequest{Step: warrenv1.UpgradeStep_UPGRADE_STEP_CHECK}
-	if t.software, err = u.do(ctx, t, check); err != nil || u.from.source == nil {
-		return err
+	if u.from.source != nil {
+		check.Packages = t.over.Installed()
+		offered, err := u.from.packages.Offer(ctx, t.over, check.Packages...)
+		if err != nil {
+			return err
+		}
+		t.offered = map[string]string{}
+		for i, name := range check.Packages {
+			t.offered[name] = offered[i]
+		}
 	}
-	names := make([]string, len(t.software.GetPackages()))
-	for i, p := range t.software.GetPackages() {
-		names[i] = p.GetName()
-	}
-	offered, err := u.from.packages.Offer(ctx, t.over, names...)
-	if err != nil {
-		return err
-	}
-	t.offered = map[string]string{}
-	for i, name := range names {
-		t.offered[name] = offered[i]
-	}
-	check.Packages = names
-	t.software, err = u.do(ctx, t, check) // with the versions from there
+	t.software, err = u.do(ctx, t, check)
 	return err
 }
 
