@@ -5,6 +5,7 @@
 #   install.sh FOLDER    as root
 #   install.sh --check   changes nothing, and fails if Warren cannot be installed on this machine
 set -euo pipefail
+PATH=$PATH:/usr/sbin:/sbin # make passes on the PATH of the user, and dpkg needs ldconfig
 
 fail() {
 	echo "install.sh: $*" >&2
