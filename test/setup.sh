@@ -35,6 +35,10 @@ if [ "${1:-}" != --machines ]; then
 	want ansible-playbook ansible-core
 	want apt-ftparchive apt-utils
 	want gpg gnupg
+	want dnf dnf
+	want createrepo_c createrepo-c
+	want zip zip
+	want ar binutils
 	want mkfs.btrfs btrfs-progs
 	want zstd zstd
 	want gcc gcc # the race detector's
