@@ -177,6 +177,9 @@ func (f *Forwarder) serve(w http.ResponseWriter, r *http.Request, p procedure) {
 			now, err = f.awaitLeader(ctx, deadline)
 		}
 		switch {
+		case errors.Is(err, errNoLeader) && f.cluster.Refusal() != nil:
+			f.refuseAsOutsider(w, r)
+			return
 		case errors.Is(err, errNoLeader) && p.stale:
 			f.serveStale(w, r, body)
 			return

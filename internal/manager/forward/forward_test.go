@@ -564,6 +564,22 @@ func TestReadsWithoutLeaderMarkedAsStale(t *testing.T) {
 	}
 }
 
+// A removed manager that returns must not keep clients from the managers of the cluster.
+func TestRemovedManagerSendsReadsToOtherManagers(t *testing.T) {
+	r := newTestCluster(t)
+	m := r.manager("m1")
+	m.cluster.refusal = errors.New("it was removed")
+	m.cluster.set(Leader{Since: time.Now().Add(-time.Hour)})
+	ctx, info := connect.NewClientContext(t.Context())
+	_, err := r.nodes(m).GetNode(ctx, getNode("n"))
+	if connect.CodeOf(err) != connect.CodeFailedPrecondition || !strings.Contains(err.Error(), "it was removed") {
+		t.Errorf("got %v", err)
+	}
+	if h := info.ResponseHeader(); h.Get(UnexecutedHeader) != "true" || !h.Has(LeaderlessHeader) || h.Has(StaleHeader) {
+		t.Errorf("the header is %v", h)
+	}
+}
+
 func TestWritesWithoutLeaderRefused(t *testing.T) {
 	r := newTestCluster(t)
 	m, alive, dead := r.manager("m1"), r.manager("m2"), r.manager("m3")

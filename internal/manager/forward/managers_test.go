@@ -135,6 +135,7 @@ type cluster struct {
 	mu      sync.Mutex
 	leader  Leader
 	peers   []Peer
+	refusal error
 	changed chan struct{}
 }
 
@@ -148,7 +149,7 @@ func (l *cluster) Leader() (Leader, <-chan struct{}) {
 	return l.leader, l.changed
 }
 
-func (l *cluster) Refusal() error { return nil }
+func (l *cluster) Refusal() error { return l.refusal }
 
 func (l *cluster) Peers() []Peer {
 	l.mu.Lock()

@@ -52,6 +52,15 @@ func (f *Forwarder) refuseUnexecuted(w http.ResponseWriter, r *http.Request, err
 	f.refuse(w, r, err)
 }
 
+// refuseAsOutsider refuses a call to a manager that the cluster does not accept. The marks let the
+// caller try the other managers, and not wait for this one. Even reads are refused, because the cluster
+// may work, and then this manager's state is only out of date.
+func (f *Forwarder) refuseAsOutsider(w http.ResponseWriter, r *http.Request) {
+	leader, _ := f.cluster.Leader()
+	w.Header().Set(LeaderlessHeader, leader.Since.UTC().Format(time.RFC3339))
+	f.refuseUnexecuted(w, r, rpc.NewError(connect.CodeFailedPrecondition, f.cluster.Refusal()))
+}
+
 // leaderless is the error for a cluster without a leader. Its text tells the user what to do.
 type leaderless struct {
 	since time.Time
@@ -89,9 +98,6 @@ func (f *Forwarder) explain(ctx context.Context, err error) error {
 			return rpc.NewError(connect.CodeCanceled, err)
 		}
 		return err
-	}
-	if refused := f.cluster.Refusal(); refused != nil {
-		return rpc.NewError(connect.CodeFailedPrecondition, refused)
 	}
 	leader, _ := f.cluster.Leader()
 	lost := &leaderless{leader.Since, f.probes.check(ctx, f.cluster.Peers(), f.credentials)}

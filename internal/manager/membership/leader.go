@@ -3,9 +3,9 @@ package membership
 import (
 	"cmp"
 
-	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/forward"
 	"github.com/cuemby/warren/internal/manager/leadership"
+	"github.com/cuemby/warren/internal/manager/refusal"
 )
 
 var _ forward.Cluster = (*Membership)(nil)
@@ -36,10 +36,13 @@ func (m *Membership) Leader() (forward.Leader, <-chan struct{}) {
 
 // Refusal implements forward.Cluster.
 func (m *Membership) Refusal() error {
-	if m.o.Node.Removed() {
-		return authority.ErrRemoved
+	if !m.o.Node.Removed() {
+		return nil
 	}
-	return nil
+	// The caller may be on another machine, so "this machine" would be misleading.
+	name := cmp.Or(m.o.Store.Snapshot().Member(m.o.Self()).GetHostname(), "that has answered")
+	return refusal.NotPossible("the manager %s was removed from the cluster: run `warrenctl cluster leave --manager --force` on its machine, "+
+		"then it can join again", name)
 }
 
 // Peers implements forward.Cluster. It returns raft's voters. It does not use the list of managers

@@ -87,7 +87,7 @@ func (t *Transport) heed(by raft.ServerID, err error) error {
 	if s.options.Exclude != nil {
 		s.options.Exclude()
 	}
-	s.options.Logger.Error("this manager was removed from the cluster and takes no part in it: run `warrenctl cluster leave --manager --force` on this machine, then it can join again", "manager", string(by))
+	s.options.Logger.Error("this manager was removed from the cluster and takes no part in it: run `warrenctl cluster leave --manager --force` on this machine, then it can join again", "reported_by", string(by))
 	for _, c := range s.all() {
 		c.Close()
 	}
