@@ -30,7 +30,8 @@ type Connection struct {
 
 // managerTag is the struct tag of commands, and of groups of commands, that work without a manager:
 // manager:"none". With manager:"optional", the command uses a manager, but also works if none can
-// be selected.
+// be selected. With manager:"changes", the command may add or remove managers, so the context gets
+// their addresses again afterwards.
 const managerTag = "manager"
 
 // Connect creates the session's client. It does not connect to a manager.
@@ -45,6 +46,7 @@ func (s *Session) Connect(parsed *kong.Context) error {
 	if isPlanned(parsed) {
 		s.plan = s.showPlan
 	}
+	s.changesManagers = need == "changes"
 	given := explicit(parsed)
 	given["host"] = s.Connection.Host.settle(definesService(parsed), given["host"])
 	err := s.connect(given)
@@ -167,6 +169,9 @@ func (s *Session) Close() {
 	s.endPlan()
 	if s.keeper == nil {
 		return
+	}
+	if s.changesManagers && s.Client != nil {
+		s.keeper.Refresh()
 	}
 	if warning := s.keeper.Close(); warning != "" {
 		s.Err.Printf("%s %s", s.Err.Paint(output.Warning, "warning:"), output.OneLine(warning))

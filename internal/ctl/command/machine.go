@@ -17,8 +17,8 @@ import (
 
 // Machine contains the commands that add and remove machines over SSH.
 type Machine struct {
-	Add MachineAdd `cmd:"" help:"Install Warren on machines over SSH, and add them to the cluster."`
-	Rm  MachineRm  `cmd:"" aliases:"remove,delete" help:"Remove machines from the cluster, and Warren's packages from the machines, over SSH."`
+	Add MachineAdd `cmd:"" manager:"changes" help:"Install Warren on machines over SSH, and add them to the cluster."`
+	Rm  MachineRm  `cmd:"" manager:"changes" aliases:"remove,delete" help:"Remove machines from the cluster, and Warren's packages from the machines, over SSH."`
 }
 
 // overSSH contains the flags of commands that change other machines.

@@ -11,7 +11,7 @@ import (
 // Manager contains the commands about managers.
 type Manager struct {
 	Ls ManagerLs `cmd:"" aliases:"list" help:"List managers."`
-	Rm ManagerRm `cmd:"" aliases:"remove,delete,demote" help:"Remove managers that are permanently lost."`
+	Rm ManagerRm `cmd:"" manager:"changes" aliases:"remove,delete,demote" help:"Remove managers that are permanently lost."`
 }
 
 // ManagerLs is the command `manager ls`.

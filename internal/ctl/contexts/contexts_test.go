@@ -266,6 +266,30 @@ func (m *cluster) GetCluster(context.Context, *warrenv1.GetClusterRequest) (*war
 	return res, m.err
 }
 
+func TestContextGetsAddressesAfterChangeOfManagers(t *testing.T) {
+	a := newAuthority(t)
+	for _, fails := range []error{nil, errors.New("no leader")} {
+		s, one := store(t), a.user(time.Now())
+		one.RefreshAfter = time.Now().Add(time.Hour)
+		if err := s.Add("shop", one, false); err != nil {
+			t.Fatal(err)
+		}
+		k := NewKeeper(s, "shop", one, time.Now)
+		k.Ask(&cluster{authority: a, err: fails, managers: []string{"10.0.0.9:7420"}})
+		k.Saw(a.manager())
+		k.Refresh()
+		k.Close()
+		kept, err := s.Load("shop")
+		if err != nil {
+			t.Fatal(err)
+		}
+		refreshed, due := slices.Equal(kept.Managers, []string{"10.0.0.9:7420"}), kept.RefreshAfter.Before(time.Now())
+		if refreshed != (fails == nil) || due != (fails != nil) {
+			t.Errorf("with the error %v: the managers are %v, and are requested again at %v", fails, kept.Managers, kept.RefreshAfter)
+		}
+	}
+}
+
 func TestContextCertificateAndAddressesRenewed(t *testing.T) {
 	a, other := newAuthority(t), newAuthority(t)
 	const day = 24 * time.Hour

@@ -103,7 +103,7 @@ func (k *Keeper) keep(renew bool, now time.Time) error {
 	if renew {
 		return k.renew(now)
 	}
-	return k.refresh()
+	return k.refresh(k.ctx)
 }
 
 func (k *Keeper) renew(now time.Time) error {
@@ -132,8 +132,8 @@ func (k *Keeper) renew(now time.Time) error {
 	})
 }
 
-func (k *Keeper) refresh() error {
-	res, err := k.managers.GetCluster(k.ctx, &warrenv1.GetClusterRequest{})
+func (k *Keeper) refresh(ctx context.Context) error {
+	res, err := k.managers.GetCluster(ctx, &warrenv1.GetClusterRequest{})
 	if err != nil {
 		return err
 	}
@@ -151,6 +151,18 @@ func (k *Keeper) refresh() error {
 			c.ClusterName = name
 		}
 	})
+}
+
+// Refresh requests the managers' addresses now. A command calls it before Close, if it may have added
+// or removed managers. After a failure, the next command requests them again.
+func (k *Keeper) Refresh() {
+	k.began.Do(func() {}) // no update starts beside this one
+	k.running.Wait()
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	if k.refresh(ctx) != nil {
+		_ = k.update(func(c *Context) { c.RefreshAfter = time.Time{} }) // at worst, it waits for a day
+	}
 }
 
 // update changes the context in the store. It reads the stored context first, because another
