@@ -6,6 +6,8 @@ import (
 	"errors"
 	"runtime"
 
+	"connectrpc.com/connect/v2"
+
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/view"
 	"github.com/cuemby/warren/internal/version"
@@ -61,9 +63,13 @@ func (c *Version) Run(ctx context.Context, s *Session) error {
 	return errors.Join(err, failed)
 }
 
-// versions returns the versions of all managers and nodes of the cluster.
+// versions returns the versions of all managers and nodes of the cluster. For the users of a stack,
+// who may not see the machines, it returns none.
 func (s *Session) versions(ctx context.Context) ([]view.ClusterVersion, error) {
 	res, err := s.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
+	if connect.CodeOf(err) == connect.CodePermissionDenied {
+		return nil, nil
+	}
 	if err != nil {
 		return nil, err
 	}
