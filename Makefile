@@ -5,7 +5,7 @@ SHELL         := /bin/bash
 .SHELLFLAGS   := -eu -o pipefail -c
 .DEFAULT_GOAL := help
 # Targets that do not need each other are made at the same time.
-MAKEFLAGS     += --no-print-directory --jobs=6
+MAKEFLAGS     += --no-print-directory $(if $(filter 0,$(MAKELEVEL)),--jobs=8)
 
 # Programs, tests and tools are compiled in one way, so that they share the compiled packages. The
 # lock is there because two commands at the same time would both compile what they share. Programs

@@ -2,9 +2,9 @@
 
 # The stories of "make test": together they use every feature once. A story belongs here if it is
 # short and has no other story for its feature here. "make test-all" runs the others, too.
-QUICK := scripts/create-scale-remove scripts/rollout scripts/publish scripts/isolation scripts/routes \
+QUICK := scripts/create-scale-remove scripts/rollout scripts/client-address scripts/isolation scripts/routes \
 	scripts/volumes scripts/secrets scripts/jobs scripts/logs scripts/users scripts/stack-users \
-	scripts/push scripts/backup scripts/leader-killed packages/local
+	scripts/images scripts/backup scripts/leader-killed packages/local
 
 # The seed of the property-based tests. SEED=0 chooses a new one for each run.
 SEED = 1
