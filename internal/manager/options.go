@@ -7,8 +7,8 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/manager/consensus"
-	"github.com/cuemby/warren/internal/manager/listener"
 	metricsserver "github.com/cuemby/warren/internal/metrics"
 	"github.com/cuemby/warren/internal/tracing"
 )
@@ -56,9 +56,9 @@ type Options struct {
 // Validate returns an error if the options are invalid. It changes nothing.
 func (o Options) Validate() error {
 	var wrong []error
-	wrong = append(wrong, listener.CheckListen("--listen-addr", o.ListenAddr), listener.CheckAdvertise("--advertise-addr", o.AdvertiseAddr), metricsserver.CheckAddr(o.MetricsAddr), o.Tracing.Validate())
+	wrong = append(wrong, clusterspec.CheckListen("--listen-addr", o.ListenAddr), clusterspec.CheckAdvertise("--advertise-addr", o.AdvertiseAddr), metricsserver.CheckAddr(o.MetricsAddr), o.Tracing.Validate())
 	for _, addr := range o.Join {
-		wrong = append(wrong, listener.CheckAdvertise("--join", addr))
+		wrong = append(wrong, clusterspec.CheckAdvertise("--join", addr))
 	}
 	if o.JoinToken != nil && len(o.Join) == 0 {
 		wrong = append(wrong, errors.New("a join token is given but no manager to join: give --join HOST:PORT too"))

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
@@ -24,7 +25,7 @@ const (
 	// managerPort is the default port of managers.
 	managerPort = 7420
 	// WireGuardPort is the default port for the packets of the overlay.
-	WireGuardPort = 7421
+	WireGuardPort = clusterspec.DefaultWireGuardPort
 	// clientPort is the UDP port on which nodes exchange packets of clients, and imagePort the TCP port
 	// on which they get images from each other. Both are only open inside the overlay.
 	clientPort, imagePort = 7423, 7425

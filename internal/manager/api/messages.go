@@ -9,11 +9,10 @@ import (
 	"buf.build/gen/go/bufbuild/protovalidate/protocolbuffers/go/buf/validate"
 	"buf.build/go/protovalidate"
 
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/times"
 )
-
-const dnsLabel = "must be a DNS label: 1 to 63 characters of a-z, 0-9 and -, starting and ending with a letter or digit"
 
 const deviceKind = "must be a kind of devices, such as nvidia.com/gpu"
 
@@ -22,12 +21,12 @@ const deviceKind = "must be a kind of devices, such as nvidia.com/gpu"
 // such as spec.name. If fields of several requests have the same path but different rules, the key
 // is the full name of the field, such as warren.v1.ClusterSpec.name.
 var patterns = map[string]string{
-	"warren.v1.ClusterSpec.name":      dnsLabel,
+	"warren.v1.ClusterSpec.name":      clusterspec.LabelRule,
 	"spec.name":                       specs.NameRule,
 	"spec.alerts.name":                "must be 1 to 63 characters of a-z, 0-9, _ and -, starting and ending with a letter or digit",
 	"spec.networks.aliases":           specs.AliasRule,
-	"spec.endpoint.ports.name":        dnsLabel,
-	"spec.task.host_ports.name":       dnsLabel,
+	"spec.endpoint.ports.name":        clusterspec.LabelRule,
+	"spec.task.host_ports.name":       clusterspec.LabelRule,
 	"spec.labels":                     "the key of a label must be 1 to 128 letters, digits and _ . / -, starting and ending with a letter or digit",
 	"spec.placement.spread":           "must be node.labels.KEY or engine.labels.KEY",
 	"spec.placement.platforms":        "must be OS/ARCH in lower case, such as linux/arm64",

@@ -164,7 +164,7 @@ func (s sources) placementRemedy(t *warrenv1.Task, why *warrenv1.Reason) string 
 		return strings.ReplaceAll(text, "{service}", t.GetServiceName())
 	}
 	if p != nil && p.GetNodes() == 0 {
-		return "let a machine join: `warrenctl cluster join-token worker`"
+		return "add a node: `sudo warrenctl cluster create` on the manager's machine, `warrenctl machine add root@HOST`, or `warrenctl cluster join-token worker`"
 	}
 	var found []string
 	if text := s.orderRemedy(t, p); text != "" {

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/pki"
 )
 
@@ -82,19 +83,23 @@ func (e *AddressError) Unwrap() error { return e.error }
 // one. If the manager cannot use an address, SetAddresses fails with an AddressError and the
 // manager continues to use the old addresses.
 func (s *Server) SetAddresses(ctx context.Context, given Addresses) error {
-	if given == (Addresses{}) {
-		return nil
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	current := s.addresses
+	if s.forgotten {
+		current = s.options.Addresses
+	}
+	if given == (Addresses{}) && current == s.addresses {
+		return nil
+	}
 	if s.closed {
 		return http.ErrServerClosed
 	}
-	next := Addresses{Listen: cmp.Or(given.Listen, s.addresses.Listen), Advertise: cmp.Or(given.Advertise, s.addresses.Advertise)}
+	next := Addresses{Listen: cmp.Or(given.Listen, current.Listen), Advertise: cmp.Or(given.Advertise, current.Advertise)}
 	if given.Listen != "" && given.Advertise == "" {
 		next.Advertise = "" // the old address belonged to the old listener
 	}
-	if err := errors.Join(CheckListen("listen-addr", next.Listen), CheckAdvertise("advertise-addr", next.Advertise)); err != nil {
+	if err := errors.Join(clusterspec.CheckListen("listen-addr", next.Listen), clusterspec.CheckAdvertise("advertise-addr", next.Advertise)); err != nil {
 		return &AddressError{err}
 	}
 	if err := s.move(ctx, next.Listen); err != nil {
@@ -103,20 +108,20 @@ func (s *Server) SetAddresses(ctx context.Context, given Addresses) error {
 	if err := saveAddresses(s.options.DataDir, s.options.Addresses, next); err != nil {
 		return err
 	}
-	s.addresses = next
+	s.addresses, s.forgotten = next, false
 	return nil
 }
 
 // ForgetAdvertised deletes the saved addresses, for a manager that leaves its cluster. The manager
-// continues to listen on the current address, and advertises the address from the configuration
-// again.
+// advertises the address from the configuration again. It continues to listen on the current address
+// until the next call of SetAddresses, in which an empty address means the configured one.
 func (s *Server) ForgetAdvertised() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := os.Remove(filepath.Join(s.options.DataDir, addressesFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove the manager's addresses: %w", err)
 	}
-	s.addresses.Advertise = s.options.Addresses.Advertise
+	s.addresses.Advertise, s.forgotten = s.options.Addresses.Advertise, true
 	return nil
 }
 

@@ -85,6 +85,7 @@ type Server struct {
 	mu        sync.Mutex
 	closed    bool
 	addresses Addresses // the addresses that are in use
+	forgotten bool      // the saved addresses were deleted: see ForgetAdvertised
 	sockets   []*listener
 	tcp       *listener // nil if there is no address
 	failed    func(error)

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -37,7 +38,7 @@ var declaration = loop.Declaration{
 // DefaultNodeGrace. If the node's agent has ended the session, for example to restart, the limit is
 // DefaultRestartGrace.
 const (
-	DefaultNodeGrace    = 3500 * time.Millisecond
+	DefaultNodeGrace    = clusterspec.DefaultNodeGrace
 	DefaultRestartGrace = time.Minute
 )
 

@@ -10,10 +10,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/consensus"
 	"github.com/cuemby/warren/internal/manager/leadership"
-	"github.com/cuemby/warren/internal/manager/listener"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/version"
@@ -91,7 +91,7 @@ func (m *Membership) Promote(ctx context.Context, id string) error {
 // updates raft's membership.
 func (m *Membership) Announce(ctx context.Context, member *statev1.Member) error {
 	id := member.GetMeta().GetId()
-	if err := listener.CheckAdvertise("the manager's address", member.GetAddr()); err != nil {
+	if err := clusterspec.CheckAdvertise("the manager's address", member.GetAddr()); err != nil {
 		return refusal.NotPossible("%v", err)
 	}
 	for range maxWriteAttempts {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/manager/admission"
 	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/refusal"
@@ -34,7 +35,7 @@ func checkDashboard(d *warrenv1.DashboardSettings) error {
 	}
 	if d.GetIssuer() == "" {
 		broken = append(broken, reason.NewProblem("dashboard", "is missing: name the identity provider at which people sign in (--oidc-issuer)", at+"issuer"))
-	} else if !isDirectory(d.GetIssuer()) {
+	} else if !clusterspec.IsSecureURL(d.GetIssuer()) {
 		broken = append(broken, reason.NewProblem("dashboard", fmt.Sprintf("%q is not the https URL of an identity provider, such as https://id.example.com/realms/main", texts.Shorten(d.GetIssuer(), 80)), at+"issuer"))
 	}
 	if d.GetClientId() == "" {

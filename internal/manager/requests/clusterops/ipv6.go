@@ -2,7 +2,6 @@ package clusterops
 
 import (
 	"cmp"
-	"crypto/rand"
 	"encoding/hex"
 	"fmt"
 	"net/netip"
@@ -10,41 +9,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/cuemby/warren/internal/dualstack"
 	"github.com/cuemby/warren/internal/manager/admission"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
-
-// These values of ClusterNetwork.ipv6_range exist only in requests.
-const (
-	autoRange = "auto" // a random range
-	noRange   = "none"
-)
-
-// randomIPv6Range returns a range of unique local addresses: fd00::/8, 40 random bits, which make
-// the range different from those of other networks (RFC 4193), and zeros.
-func randomIPv6Range() string {
-	addr := [16]byte{0xfd}
-	rand.Read(addr[1:6]) // never fails: crypto/rand ends the program instead
-	return netip.PrefixFrom(netip.AddrFrom16(addr), dualstack.Bits).String()
-}
-
-// chooseIPv6Range returns the IPv6 range that a request wants: `random` for auto, and "" for none. It
-// returns other ranges in their shortest form, and invalid texts as they are.
-func chooseIPv6Range(asked, random string) string {
-	switch asked {
-	case autoRange:
-		return random
-	case noRange:
-		return ""
-	}
-	if r, err := netip.ParsePrefix(asked); err == nil {
-		return r.String()
-	}
-	return asked
-}
 
 // checkIPv6Ready returns an error if the overlay cannot use IPv6 yet, or if an operator restricts
 // connections only over IPv4. Nodes that report a failure do not matter: their tasks
