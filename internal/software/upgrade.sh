@@ -16,10 +16,19 @@ apt() {
 		-o APT::Get::AllowUnauthenticated=false "$@" >&2
 }
 
-# Prints the version of a package if it is installed.
+# After a power cut during an installation, dpkg's journal is not empty, and apt refuses to work.
+resume() {
+	[ $tool != apt-get ] || [ -z "$(ls /var/lib/dpkg/updates)" ] || dpkg --force-confold --configure -a >&2 || true
+}
+
+# Prints the version of a package if it is installed. If its upgrade was interrupted, this is the
+# version before the upgrade, so that the upgrade is repeated.
 installed() {
 	case $tool in
-	apt-get) dpkg-query -W -f '${db:Status-Status} ${Version}\n' "$1" 2>/dev/null | sed -n 's/^installed //p' ;;
+	apt-get)
+		dpkg-query -W -f '${db:Status-Status} ${Version} ${Config-Version}\n' "$1" 2>/dev/null |
+			awk '$1 ~ /^(installed|triggers-)/ { print $2 } $1 ~ /^(half-|unpacked)/ { print $3 }'
+		;;
 	*) rpm -q --qf '%{VERSION}\n' "$1" 2>/dev/null || true ;;
 	esac
 }
@@ -71,6 +80,7 @@ updates() {
 case $step in
 check) refresh ;;
 warren)
+	resume
 	between==
 	[ $tool != dnf ] || between=-
 	wanted=
@@ -97,6 +107,7 @@ warren)
 	fi
 	;;
 system)
+	resume
 	refresh
 	packages=$(updates)
 	case $tool in

@@ -153,6 +153,15 @@ type newCluster struct {
 	WireguardPort uint16 `name:"wireguard-port" group:"Network" help:"UDP port for encrypted traffic between nodes (default 7421)." placeholder:"PORT"`
 }
 
+// spec returns the settings that the flags set.
+func (c *newCluster) spec() *warrenv1.ClusterSpec {
+	spec := &warrenv1.ClusterSpec{Network: &warrenv1.ClusterNetwork{
+		NodeRange: c.NodeRange, NodePrefix: c.NodePrefix, VipRange: c.VipRange, Ipv6Range: c.Ipv6Range, WireguardPort: uint32(c.WireguardPort),
+	}}
+	c.apply(spec)
+	return spec
+}
+
 // arguments returns the flags that are set, for a command line.
 func (c *newCluster) arguments() (args []string) {
 	for _, f := range kong.Must(c, kong.NoDefaultHelp()).Model.Flags {
@@ -175,12 +184,8 @@ func (ClusterInit) Help() string {
 
 // Run runs the command.
 func (c *ClusterInit) Run(ctx context.Context, s *Session) error {
-	spec := &warrenv1.ClusterSpec{Network: &warrenv1.ClusterNetwork{
-		NodeRange: c.NodeRange, NodePrefix: c.NodePrefix, VipRange: c.VipRange, Ipv6Range: c.Ipv6Range, WireguardPort: uint32(c.WireguardPort),
-	}}
-	c.apply(spec)
 	res, err := s.Client.Cluster.InitCluster(ctx, &warrenv1.InitClusterRequest{
-		Spec: spec, AdvertiseAddr: c.AdvertiseAddr, ListenAddr: c.ListenAddr,
+		Spec: c.spec(), AdvertiseAddr: c.AdvertiseAddr, ListenAddr: c.ListenAddr,
 	})
 	if err != nil {
 		return err
@@ -311,6 +316,11 @@ func (c *ClusterUpdate) Run(ctx context.Context, s *Session) error {
 		return err
 	}
 	defer from.close()
+	if folder := from.source.GetFolder(); folder != nil {
+		if err := machines.CheckFolder(folder); err != nil {
+			return failure.Usagef("--packages %s: %w", c.Packages, err)
+		}
+	}
 	var name string
 	err = retry(func() error {
 		res, err := s.Client.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})

@@ -12,11 +12,14 @@ import (
 	"regexp"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/ctl/contexts"
 	"github.com/cuemby/warren/internal/ctl/failure"
 	"github.com/cuemby/warren/internal/ctl/machines"
+	"github.com/cuemby/warren/internal/ctl/specflags"
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -25,13 +28,6 @@ import (
 // mostManagers is the number of managers in a new cluster with at least as many machines. One of
 // three managers can fail.
 const mostManagers = 3
-
-// The defaults of a new cluster, which the command needs before a manager runs.
-const (
-	defaultClusterName = "warren"
-	defaultNodeRange   = "10.208.0.0/12"
-	defaultVipRange    = "10.224.0.0/16"
-)
 
 // ClusterCreate is the command `cluster create`.
 type ClusterCreate struct {
@@ -59,14 +55,14 @@ func (c *ClusterCreate) here() bool { return len(c.Machines) == 0 }
 // name returns the name of the cluster, and of its context.
 func (c *ClusterCreate) name() string {
 	if c.Name == nil {
-		return defaultClusterName
+		return clusterspec.DefaultName
 	}
-	return cmp.Or(*c.Name, defaultClusterName)
+	return cmp.Or(*c.Name, clusterspec.DefaultName)
 }
 
 // Run runs the command.
 func (c *ClusterCreate) Run(ctx context.Context, s *Session) error {
-	wishes, err := c.checkFlags()
+	wishes, err := c.checkFlags(s.Connection.Context)
 	if err != nil {
 		return err
 	}
@@ -83,6 +79,9 @@ func (c *ClusterCreate) Run(ctx context.Context, s *Session) error {
 	first := group.Machines[0]
 	if first.Manager != nil { // an earlier run, or `cluster init`, has created the cluster
 		wishes.Cluster = first.Manager.Cluster
+	} else if port, err := strconv.Atoi(wishes.ManagerPort); err == nil && port < first.LowestPort {
+		return failure.Usagef("--listen-addr %s: the manager does not run as root, and cannot use ports below %d on %s: choose another port, or add CAP_NET_BIND_SERVICE to warren-manager.service in a drop-in",
+			c.ListenAddr, first.LowestPort, first.Name())
 	}
 	wishes.Packages = func(m *machines.Machine) []string { return c.packages(m, slices.Index(group.Machines, m) < c.Managers) }
 	hasAccess, existing, err := c.find(ctx, s, first, &wishes)
@@ -96,7 +95,11 @@ func (c *ClusterCreate) Run(ctx context.Context, s *Session) error {
 		return err
 	}
 	if first.Manager != nil && len(c.arguments()) > 0 {
-		s.Err.Printf("The cluster exists and keeps its settings. `warrenctl cluster update` changes them, and `warrenctl cluster unlock-key` shows the key of autolock.")
+		s.Err.Printf("The cluster exists and keeps its settings. `warrenctl cluster update` changes them, except the address ranges and the manager's addresses, " +
+			"and `warrenctl cluster unlock-key` shows the key of autolock.")
+		if c.AdvertiseAddr != "" || c.ListenAddr != "" {
+			s.Err.Printf("To change the manager's addresses, %s.", changeAddresses(first))
+		}
 	}
 	key, err := c.create(ctx, s, group, from, wishes.Packages)
 	if key != "" { // also after a failure, because the next run does not show it
@@ -115,6 +118,8 @@ func (c *ClusterCreate) Run(ctx context.Context, s *Session) error {
 			}
 		}
 	}
+	from.everywhere = first.Manager == nil &&
+		!slices.ContainsFunc(group.Machines, func(m *machines.Machine) bool { return len(m.Missing(wishes.Packages(m))) == 0 })
 	from.remember(ctx, s, existing.GetCluster().GetSpec(), group.plan, sshTargets(group.Machines))
 	if c.DryRun {
 		return group.printPlan(s)
@@ -127,7 +132,10 @@ func (c *ClusterCreate) Run(ctx context.Context, s *Session) error {
 }
 
 // checkFlags sets the default number of managers, and returns what the flags need from the machines.
-func (c *ClusterCreate) checkFlags() (w machines.Wishes, err error) {
+func (c *ClusterCreate) checkFlags(selected string) (w machines.Wishes, err error) {
+	if w, err = c.checkSettings(); err != nil {
+		return w, err
+	}
 	const others = "name other machines, as in `warrenctl cluster create root@m1`"
 	count := max(len(c.Machines), 1)
 	if c.Managers == 0 {
@@ -139,6 +147,8 @@ func (c *ClusterCreate) checkFlags() (w machines.Wishes, err error) {
 	switch {
 	case c.Managers < 0 || c.Managers > count:
 		return w, failure.Usagef("--managers is %d, but the cluster has %s", c.Managers, texts.Plural(count, "machine"))
+	case selected != "" && selected != c.context() && selected != os.Getenv("WARREN_CONTEXT"):
+		return w, failure.Usagef("--context %s selects an existing cluster, but this command creates one, with the context %s: `warrenctl machine add` adds machines to an existing cluster", selected, c.context())
 	case !c.here():
 	case c.User != "":
 		return w, failure.Usagef("--user is for a cluster of other machines: on this machine, root needs no user, and `warrenctl user create` creates users for other computers")
@@ -147,13 +157,34 @@ func (c *ClusterCreate) checkFlags() (w machines.Wishes, err error) {
 	case os.Geteuid() != 0:
 		return w, failure.Usagef("only root can make this machine a cluster: run `sudo warrenctl cluster create`, or %s", others)
 	}
+	return w, nil
+}
+
+// checkSettings refuses what the first manager would refuse after its installation.
+func (c *ClusterCreate) checkSettings() (w machines.Wishes, err error) {
+	spec := clusterspec.New(c.spec())
+	broken := clusterspec.CheckLimits(spec)
+	if len(broken) == 0 {
+		broken = clusterspec.Check(spec)
+	}
+	wrong := []error{
+		failure.AsUsage(clusterspec.CheckListen("--listen-addr", c.ListenAddr)),
+		failure.AsUsage(clusterspec.CheckAdvertise("--advertise-addr", c.AdvertiseAddr)),
+	}
+	for _, p := range broken {
+		wrong = append(wrong, failure.Usagef("%s: %s", cmp.Or(specflags.FlagOf(p.Field), p.Field), p.Message))
+	}
+	if err := errors.Join(wrong...); err != nil {
+		return w, err
+	}
 	if c.ListenAddr != "" {
-		if _, w.ManagerPort, err = net.SplitHostPort(c.ListenAddr); err != nil {
-			return w, failure.Usagef("--listen-addr: %q is not an address with a port, such as :7420", c.ListenAddr)
+		_, w.ManagerPort, _ = net.SplitHostPort(c.ListenAddr) // checked above
+		if !isPort(w.ManagerPort) {
+			return w, failure.Usagef("--listen-addr %s: the port must be a number from 1 to 65535", c.ListenAddr)
 		}
 	}
 	w.WireguardPort = uint32(c.WireguardPort)
-	w.Ranges, err = parseRanges(cmp.Or(c.NodeRange, defaultNodeRange), cmp.Or(c.VipRange, defaultVipRange))
+	w.Ranges, err = parseRanges(spec.GetNetwork().GetNodeRange(), spec.GetNetwork().GetVipRange())
 	return w, err
 }
 
@@ -194,11 +225,16 @@ func (c *ClusterCreate) find(ctx context.Context, s *Session, first *machines.Ma
 
 // use gives the session a client of the cluster.
 func (c *ClusterCreate) use(s *Session) error {
-	s.Connection.Context = c.name()
-	if c.here() {
-		s.Connection.Context = contexts.Local
-	}
+	s.Connection.Context = c.context()
 	return s.connect(nil)
+}
+
+// context returns the name of the context in which this computer uses the cluster.
+func (c *ClusterCreate) context() string {
+	if c.here() {
+		return contexts.Local
+	}
+	return c.name()
 }
 
 // readyHere reports that this machine is a cluster, and how to use it.
@@ -264,11 +300,8 @@ func markIngress(ctx context.Context, group *remote, wanted func(*machines.Machi
 		return nil
 	}
 	return group.each(group.Machines[:1], func(first *machines.Machine) error {
-		if err := first.MarkIngress(ctx, nodes); err != nil {
-			return err
-		}
-		group.done(first, roleOf(true))
-		return nil
+		first.Report = nil // the machine is already shown as finished
+		return first.MarkIngress(ctx, nodes)
 	})
 }
 
@@ -293,7 +326,17 @@ func (c *ClusterCreate) join(ctx context.Context, first, m *machines.Machine, ma
 			token.Managers = []string{net.JoinHostPort(host, port)}
 		}
 	}
-	return m.Join(ctx, token, manager)
+	if err := m.Join(ctx, token, manager); err != nil {
+		return fmt.Errorf("%w\nThe cluster exists, and machines must reach its manager at %s. If this address is right, check firewalls and NAT. If not, %s. Then run this command again",
+			err, strings.Join(token.Managers, " or "), changeAddresses(first))
+	}
+	return nil
+}
+
+// changeAddresses says how to change the addresses of a manager. A changed configuration replaces both
+// addresses that were given as flags.
+func changeAddresses(m *machines.Machine) string {
+	return "set advertise-addr (and listen-addr, unless it is :7420) in /etc/warren/manager.yaml on " + m.Name() + ", and run `systemctl restart warren-manager` there"
 }
 
 // checkContext reports whether this computer has a context for the cluster. It returns an error if

@@ -248,7 +248,10 @@ func (c *ClusterLeave) Run(ctx context.Context, s *Session) error {
 func (c *ClusterLeave) leave(ctx context.Context, s *Session) (agent, manager bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
-	agent, manager = c.Agent || c.All, c.Manager || c.All
+	agent, manager = c.Agent, c.Manager
+	if c.All {
+		agent, manager = c.members(ctx, s)
+	}
 	if !agent && !manager {
 		if agent, manager, err = c.which(ctx, s); err != nil {
 			return false, false, err
@@ -298,6 +301,13 @@ func (c *ClusterLeave) uninstall(ctx context.Context, s *Session) error {
 		return err
 	}
 	return s.print(left)
+}
+
+// members reports which daemons may be members. A daemon that does not answer may be one.
+func (c *ClusterLeave) members(ctx context.Context, s *Session) (agent, manager bool) {
+	a, noAgent := c.agent().GetAgent(ctx, &warrenv1.GetAgentRequest{})
+	m, noManager := s.Managers.GetManager(ctx, &warrenv1.GetManagerRequest{})
+	return noAgent != nil || a.GetClusterId() != "", noManager != nil || m.GetState() != warrenv1.ManagerState_MANAGER_STATE_WAITING
 }
 
 // This method determines whether the agent or the manager of this machine is a member of a cluster.

@@ -8,11 +8,13 @@ import (
 	"slices"
 	"strings"
 
+	"connectrpc.com/connect/v2"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cuemby/warren/internal/ctl/failure"
 	"github.com/cuemby/warren/internal/ctl/machines"
 	"github.com/cuemby/warren/internal/ctl/progress"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // Machine contains the commands that add and remove machines over SSH.
@@ -63,6 +65,16 @@ func (c *overSSH) connect(ctx context.Context, s *Session) (*remote, error) {
 		m.Report = func(step string) { r.board.Step(m.Name(), step) }
 	}
 	return r, nil
+}
+
+// requireAdmin returns an error unless the user is an admin. Managers check the role at each call, but a
+// command changes machines over SSH before its first call that needs this role.
+func (s *Session) requireAdmin(ctx context.Context, action string) error {
+	_, err := s.Users.ListUsers(ctx, &warrenv1.ListUsersRequest{}) // only admins may, in all versions
+	if connect.CodeOf(err) == connect.CodePermissionDenied {
+		return fmt.Errorf("nothing was changed: only admins can %s: use the context of an admin, or run the command as root on a manager's machine", action)
+	}
+	return err
 }
 
 // refuse returns an error with everything that prevents what the command wants.

@@ -36,6 +36,9 @@ func (c *MachineAdd) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
+	if err := s.requireAdmin(ctx, "add machines"); err != nil {
+		return err
+	}
 	network := res.GetCluster().GetSpec().GetNetwork()
 	ranges, err := parseRanges(network.GetNodeRange(), network.GetVipRange())
 	if err != nil {

@@ -34,6 +34,9 @@ func (c *MachineRm) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
+	if err := s.requireAdmin(ctx, "remove machines"); err != nil {
+		return err
+	}
 	nodes, err := s.ListNodes(ctx)
 	if err != nil {
 		return err
@@ -43,11 +46,14 @@ func (c *MachineRm) Run(ctx context.Context, s *Session) error {
 	}
 	group, err := c.connect(ctx, s)
 	if err != nil {
-		return fmt.Errorf("%w; if the machine no longer exists, run `warrenctl node rm` instead", err)
+		return fmt.Errorf("%w; if the machine no longer exists, run `warrenctl node rm` instead, and for a manager also `warrenctl manager rm`", err)
 	}
 	defer group.Close()
 	if err := c.check(ctx, s, cluster, nodes, group.Machines); err != nil {
 		return err
+	}
+	if lastIngress(nodesOf(group.Machines, nodes), nodes) {
+		s.warn([]string{"no node with warren-ingress stays, so routes stop working: `warrenctl machine add --ingress` installs it on another node"})
 	}
 	if err := c.drain(ctx, s, nodes, group); err != nil {
 		return err
@@ -114,6 +120,13 @@ func (c *MachineRm) check(ctx context.Context, s *Session, cluster *warrenv1.Get
 		return fmt.Errorf("nothing was changed:\n  %s", strings.Join(problems, "\n  "))
 	}
 	return nil
+}
+
+// lastIngress reports whether the nodes that leave include the last one with warren-ingress.
+func lastIngress(leaving []*warrenv1.Node, all []*warrenv1.NodeEntry) bool {
+	runs := func(n *warrenv1.Node) bool { return n.GetFacts().GetIngressVersion() != "" }
+	return slices.ContainsFunc(leaving, runs) &&
+		!slices.ContainsFunc(all, func(e *warrenv1.NodeEntry) bool { return runs(e.GetNode()) && !slices.Contains(leaving, e.GetNode()) })
 }
 
 // storedOn returns the names of the volumes whose data is on a node.

@@ -27,6 +27,8 @@ type supply struct {
 	given    bool
 	packages machines.Packages
 	source   *warrenv1.PackageSource // nil for the repositories that the machines already use
+	// everywhere is set when the command has given the source to all machines of the cluster.
+	everywhere bool
 }
 
 // openSupply opens the source that the flags name. `release` is the version for the source "release".
@@ -90,9 +92,9 @@ func (p *supply) prepare(s *Session, cluster *warrenv1.GetClusterResponse, group
 	}
 	differs := fmt.Sprintf("%s has version %s, and the cluster runs %s", view.PackageSource(p.source), version.Display(other), version.Display(running))
 	if !p.given {
-		return fmt.Errorf("nothing was changed: %s: run `warrenctl cluster upgrade` first, or give --packages with a folder that has version %s", differs, version.Display(running))
+		return fmt.Errorf("nothing was changed: %s: give --packages with a folder that has version %s, or, if the folder is newer, run `warrenctl cluster upgrade` first", differs, version.Display(running))
 	}
-	s.warn([]string{differs + ": run `warrenctl cluster upgrade` afterwards"})
+	s.warn([]string{differs + ": afterwards, run `warrenctl cluster upgrade` with the newer one"})
 	return nil
 }
 
@@ -107,22 +109,24 @@ func sshTargets(group []*machines.Machine) map[string]string {
 	return targets
 }
 
-// apply replaces the source in spec if the user has given one. If upgrades from the source need SSH, it
-// also adds the targets.
+// apply replaces the source in spec if the user has given one. It also adds the targets, for upgrades
+// that need SSH.
 func (p *supply) apply(spec *warrenv1.ClusterSpec, targets map[string]string) {
 	all := maps.Collect(maps.All(spec.GetPackages().GetSshTargets()))
 	maps.Copy(all, targets)
+	before := spec.GetPackages().GetRepository()
 	if p.given {
 		spec.Packages = proto.CloneOf(p.source)
 	}
-	if copiesFiles(spec.GetPackages()) {
+	if spec.GetPackages() != nil {
 		spec.Packages.SshTargets = all
 	}
-}
-
-// copiesFiles reports whether machines get the packages of a source from this computer.
-func copiesFiles(source *warrenv1.PackageSource) bool {
-	return source.GetFolder() != nil || source.GetRelease()
+	if r := spec.GetPackages().GetRepository(); r != nil {
+		same := func(other *warrenv1.PackageRepository) bool {
+			return r.GetUrl() == other.GetUrl() && r.GetKey() == other.GetKey()
+		}
+		r.InUse = before.GetInUse() && same(before) || p.everywhere && same(p.source.GetRepository())
+	}
 }
 
 // remember stores the source and the targets of ssh in the cluster, whose spec was `before`. The

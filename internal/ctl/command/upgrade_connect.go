@@ -9,16 +9,22 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/failure"
 	"github.com/cuemby/warren/internal/ctl/machines"
+	"github.com/cuemby/warren/internal/ctl/view"
 	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/software"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// recall opens the folder or the release that the cluster remembers. A repository needs nothing from
-// this computer, because the machines already use it.
+// recall opens the source that the cluster remembers. A repository that all machines already use needs
+// nothing from this computer.
 func (u *upgrade) recall() error {
-	if !copiesFiles(u.spec.GetPackages()) {
+	switch r := u.spec.GetPackages().GetRepository(); {
+	case r.GetInUse():
 		return nil
+	case r != nil && u.DryRun && !u.from.given:
+		return failure.Usagef("not all machines use the repository %s yet, so --dry-run cannot read its versions: "+
+			"run the command without --dry-run and --yes, which adds the repository over SSH, shows the plan, and asks before it installs anything", r.GetUrl())
 	}
 	err := u.from.recall(u.Session, u.spec.GetPackages(), u.release())
 	switch {
@@ -31,12 +37,37 @@ func (u *upgrade) recall() error {
 	return fmt.Errorf("nothing was changed: %w", err)
 }
 
+// checkFolder refuses a folder whose packages do not have the chosen version, or would be a downgrade
+// that the user has not asked for. Machines also offer their installed versions, so the chosen version
+// need not be that of the folder.
+func (u *upgrade) checkFolder() error {
+	if u.from.source.GetFolder() == nil || !u.from.given && (u.OS || u.Version != "") && len(u.plan()) == 0 {
+		return nil
+	}
+	dotted := strings.NewReplacer("-", ".").Replace // the names of published files have 1.4.2.rc.1
+	for _, t := range u.targets {
+		versions, err := machines.Versions(u.from.packages, t.over, t.over.Installed())
+		if err != nil {
+			return err
+		}
+		for _, v := range versions {
+			if dotted(v) != dotted(software.ProgramVersion(u.version)) || u.older && u.Version == "" {
+				return failure.Usagef("nothing was changed: %s has version %s, which is not the newest or the requested one: "+
+					"give --packages with another folder, also to continue an interrupted upgrade, or run `warrenctl cluster upgrade %[2]s` with this folder",
+					view.PackageSource(u.from.source), version.Display(v))
+			}
+		}
+	}
+	return nil
+}
+
 // remember lets the cluster remember the source and the targets of ssh that have just worked.
 func (u *upgrade) remember(ctx context.Context) {
 	var targets map[string]string
 	if u.group != nil {
 		targets = sshTargets(u.group.Machines)
 	}
+	u.from.everywhere = u.complete
 	u.from.remember(ctx, u.Session, u.spec, nil, targets)
 }
 
@@ -62,6 +93,8 @@ func (u *upgrade) connect(ctx context.Context, cluster string) error {
 	switch names := strings.Join(unreached, ", "); {
 	case len(need) == 0:
 		return nil
+	case names != "" && u.from.source.GetRepository() != nil:
+		return failure.Usagef("nothing was changed: the repository must be added to these machines over SSH: %s: give --ssh root@{hostname}, or --packages repositories if you have added it yourself", names)
 	case names != "" && u.from.source != nil:
 		return failure.Usagef("nothing was changed: the packages must reach these machines over SSH: %s: give --ssh root@{hostname}, or --packages repositories if the machines' repositories contain Warren", names)
 	case names != "" && oldManager:

@@ -57,6 +57,7 @@ type upgrade struct {
 	*ClusterUpgrade
 	*Session
 	targets  []*upgradeTarget
+	complete bool // all nodes and managers are among the targets
 	services []*warrenv1.ServiceEntry
 	group    *machines.Group
 	spec     *warrenv1.ClusterSpec
@@ -86,6 +87,9 @@ func (u *upgrade) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := u.requireAdmin(ctx, "upgrade the cluster"); err != nil {
+		return err
+	}
 	nodes, err := u.ListNodes(ctx)
 	if err != nil {
 		return err
@@ -100,6 +104,8 @@ func (u *upgrade) prepare(ctx context.Context) error {
 		u.warn(problems)
 	}
 	u.spec, u.targets = cluster.GetCluster().GetSpec(), upgradeTargets(cluster.GetManagers(), nodes)
+	u.complete = cluster.GetNodesReady() == cluster.GetNodes() &&
+		!slices.ContainsFunc(cluster.GetManagers(), func(m *warrenv1.Manager) bool { return !m.GetReachable() && !m.GetLeader() })
 	if err := u.recall(); err != nil {
 		return err
 	}
@@ -116,7 +122,11 @@ func (u *upgrade) prepare(ctx context.Context) error {
 	if names := tooOld(u.targets, u.version); len(names) > 0 {
 		return fmt.Errorf("nothing was changed: version %s cannot read the data that the newer version has written: %s: install a newer version, or restore a backup from before the upgrade", software.DisplayVersion(u.version), strings.Join(names, ", "))
 	}
-	if u.older = isOlder(u.targets, u.version); u.older && u.Version == "" {
+	u.older = isOlder(u.targets, u.version)
+	if err := u.checkFolder(); err != nil {
+		return err
+	}
+	if u.older && u.Version == "" {
 		return failure.Usagef("nothing was changed, because the newest version that all machines can install is older than an installed one: %s: "+
 			"refresh the package lists of the machines that lack it, or name a version to go back to it", describeOffers(u.targets))
 	}
@@ -194,7 +204,7 @@ func (u *upgrade) check(ctx context.Context) error {
 func (u *upgrade) checkOne(ctx context.Context, t *upgradeTarget) (err error) {
 	check := &warrenv1.UpgradeNodeRequest{Step: warrenv1.UpgradeStep_UPGRADE_STEP_CHECK}
 	if u.from.source != nil {
-		check.Packages = t.over.Installed()
+		check.Packages = append(t.over.Installed(), t.over.Unfinished...)
 		offered, err := u.from.packages.Offer(ctx, t.over, check.Packages...)
 		if err != nil {
 			return err
@@ -312,13 +322,13 @@ func (u *upgrade) packagesOf(t *upgradeTarget, managers bool) (names []string) {
 	return names
 }
 
-// runs returns the version that a daemon of the machine reports. For packages without a daemon, it
-// returns the version of the package.
+// runs returns the version that a daemon of the machine reports. For packages without a daemon, and
+// for daemons that are not members of the cluster, it returns the version of the package.
 func (t *upgradeTarget) runs(name string) string {
-	switch name {
-	case managerPackage:
+	switch {
+	case name == managerPackage && t.manager != nil:
 		return t.manager.GetVersion()
-	case "warren-agent":
+	case name == "warren-agent" && t.node != nil:
 		return t.node.GetFacts().GetAgentVersion()
 	}
 	return software.ProgramVersion(software.Find(t.software, name).GetVersion())

@@ -93,3 +93,14 @@ func TestTasksThatWorkedBeforeUpgradeMustWorkAfterwards(t *testing.T) {
 		}
 	}
 }
+
+func TestUpgradeEndsForDaemonThatIsNoMember(t *testing.T) {
+	target := &upgradeTarget{name: "m1", node: &warrenv1.Node{}, software: &warrenv1.NodeSoftware{
+		Packages: []*warrenv1.NodePackage{{Name: managerPackage, Version: "1.0.0"}},
+	}}
+	for version, want := range map[string]int{"1.0.0": 0, "1.1.0": 1} {
+		if plan := (&upgrade{targets: []*upgradeTarget{target}, version: version}).plan(); len(plan) != want {
+			t.Errorf("to version %s: %v", version, plan)
+		}
+	}
+}

@@ -21,6 +21,9 @@ for kind in tcp:0A udp:07; do
 		echo "used $((0x$port))/${kind%:*}"
 	done
 done
+# The manager does not run as root, so it needs a capability for the lowest ports.
+systemctl show --property AmbientCapabilities warren-manager 2>/dev/null | grep -qi cap_net_bind_service ||
+	echo "lowest-port $(cat /proc/sys/net/ipv4/ip_unprivileged_port_start 2>/dev/null)"
 sed -n '2,$s/^\([^\t]*\)\t\([0-9A-F]*\)\t[0-9A-F]*\t[^\t]*\t[^\t]*\t[^\t]*\t[^\t]*\t\([0-9A-F]*\).*/route \1 \2 \3/p' /proc/net/route
 ip -oneline address show scope global 2>/dev/null | sed -n 's/^[0-9]*: \([^ ]*\) *inet6* \([^/ ]*\).*/address \1 \2/p'
 for service in kubelet k3s k3s-agent rke2-server rke2-agent; do
@@ -29,6 +32,7 @@ done
 # Docker keeps this file while the machine belongs to a Swarm.
 [ ! -s /var/lib/docker/swarm/docker-state.json ] || ! systemctl --quiet is-active docker || echo swarm
 for package in warren-manager warren-agent warren-ingress warrenctl; do
+	! dpkg-query -W -f '${db:Status-Status}' $package 2>/dev/null | grep -Eq '^(half-|unpacked|triggers-)' || echo "unfinished $package"
 	version=$(dpkg-query -W -f '${db:Status-Abbrev}${Version}' $package 2>/dev/null | sed -n 's/^.i //p')
 	[ -n "$version" ] || version=$(rpm -q --qf '%{VERSION}' $package 2>/dev/null) || continue
 	echo "package $package $version"

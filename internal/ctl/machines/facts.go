@@ -50,10 +50,12 @@ type Facts struct {
 	Sudo            bool                    // the user is not root, but may use sudo
 	ClockAhead      time.Duration           // compared with this machine
 	UsedPorts       []string                // such as 7420/tcp
+	LowestPort      int                     // the lowest port on which the manager may listen
 	Routes          map[netip.Prefix]string // the interfaces of the routes
 	Kubernetes      string                  // the service of an active Kubernetes node, such as kubelet
 	Swarm           bool                    // the machine belongs to a Docker Swarm
 	Packages        map[string]string       // the versions of Warren's packages
+	Unfinished      []string                // the packages whose installation was interrupted; they are not in Packages
 	Stopped         []string                // the installed daemons that do not run
 	Manager, Agent  *pki.Identity           // nil if the daemon does not belong to a cluster
 }
@@ -108,6 +110,8 @@ func parseFacts(text string, now time.Time) Facts {
 			f.Systemd, _ = strconv.Atoi(words[0])
 		case "installer":
 			f.Installer = words[0]
+		case "lowest-port":
+			f.LowestPort, _ = strconv.Atoi(words[0])
 		case "used":
 			f.UsedPorts = append(f.UsedPorts, words[0])
 		case "route":
@@ -116,6 +120,8 @@ func parseFacts(text string, now time.Time) Facts {
 			}
 		case "package":
 			f.Packages[words[0]] = words[1]
+		case "unfinished":
+			f.Unfinished = append(f.Unfinished, words[0])
 		case "stopped":
 			f.Stopped = append(f.Stopped, words[0])
 		case "member":

@@ -14,6 +14,9 @@ import (
 // uploads is the folder for the packages' files on a machine. Only root can write to it.
 const uploads = "/var/cache/warren-packages"
 
+// resumeDpkg completes an installation that a power cut has interrupted. Until then, apt refuses to work.
+const resumeDpkg = `[ -z "$(ls /var/lib/dpkg/updates)" ] || DEBIAN_FRONTEND=noninteractive dpkg --force-confold --configure -a || true` + "\n"
+
 // Missing returns those of the packages that the machine does not have.
 func (f *Facts) Missing(packages []string) []string {
 	return slices.DeleteFunc(slices.Clone(packages), func(p string) bool { return f.Packages[p] != "" })
@@ -58,7 +61,7 @@ func installation(installer string, packages []string) string {
 		// Without access to the internet, the update fails, and the machine must have what the
 		// packages need. A new machine is often busy with its own updates for some minutes, so wait
 		// for them. Lock::Timeout does not cover the lock of the package lists.
-		commands = "for _ in $(seq 60); do LC_ALL=C apt-get -qq update 2>&1 | tee /dev/stderr | grep -q 'not get lock .*lists/lock' || break; sleep 5; done\n" +
+		commands = resumeDpkg + "for _ in $(seq 60); do LC_ALL=C apt-get -qq update 2>&1 | tee /dev/stderr | grep -q 'not get lock .*lists/lock' || break; sleep 5; done\n" +
 			"DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold install " + all
 	case "zypper":
 		if files { // only repositories have signatures

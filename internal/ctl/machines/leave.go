@@ -41,7 +41,7 @@ func (m *Machine) Uninstall(ctx context.Context, packages ...string) error {
 	command := m.Installer + " -q -y remove "
 	switch m.Installer {
 	case "apt-get":
-		command = "DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=300 remove "
+		command = resumeDpkg + "DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=300 remove "
 	case "zypper":
 		command = "zypper -q -n remove "
 	}
@@ -75,7 +75,7 @@ func (m *Machine) Left(ctx context.Context) (string, error) {
 		stays = append(stays, fmt.Sprintf("the data of volumes (%s) in /var/lib/warren/agent/volumes/named", strings.Join(volumes, ", ")))
 	}
 	said := "What stays on " + m.Name() + ": " + strings.Join(stays, ", ") + "."
-	if m.Installer == "apt-get" {
+	if m.Installer == "apt-get" && len(m.Packages) > 0 {
 		said += " `apt-get purge " + strings.Join(m.Installed(), " ") + "` there also deletes the configuration and Warren's images, but no volumes."
 	}
 	return said, nil

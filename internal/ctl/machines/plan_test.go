@@ -41,6 +41,7 @@ warrenctl cluster join-token --once --ttl 1h --quiet manager
 ssh admin@m1 'sudo sh -c '\''umask 022 && mkdir -p /var/cache/warren-packages && cat >/var/cache/warren-packages/warren-agent_1.0_amd64.deb'\''' <warren-agent_1.0_amd64.deb
 
 # On m1: install warren-agent
+[ -z "$(ls /var/lib/dpkg/updates)" ] || DEBIAN_FRONTEND=noninteractive dpkg --force-confold --configure -a || true
 for _ in $(seq 60); do LC_ALL=C apt-get -qq update 2>&1 | tee /dev/stderr | grep -q 'not get lock .*lists/lock' || break; sleep 5; done
 DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold install /var/cache/warren-packages/warren-agent_1.0_amd64.deb
 rm -rf /var/cache/warren-packages

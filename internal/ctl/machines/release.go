@@ -151,13 +151,7 @@ func (r *release) verifiedSums(ctx context.Context) (map[string]string, error) {
 		return nil, fmt.Errorf("%s has no valid signature of the key %X (%w): do not trust these files. If Warren's key was replaced, use a newer warrenctl",
 			r.address("SHA256SUMS"), keys[0].PrimaryKey.Fingerprint, err)
 	}
-	sums := map[string]string{}
-	for line := range strings.Lines(text) {
-		if sum, name, ok := strings.Cut(strings.TrimSpace(line), " "); ok {
-			sums[path.Base(strings.TrimLeft(name, " *"))] = sum
-		}
-	}
-	return sums, nil
+	return parseSums(text), nil
 }
 
 // address returns the URL of a file.

@@ -52,7 +52,11 @@ func Reopen(source *warrenv1.PackageSource, wanted string) (Packages, error) {
 		if err != nil {
 			return nil, errors.New("its URL is not valid")
 		}
-		return &repository{url: address, key: source.GetRepository().GetKey()}, nil
+		key, err := publicKeys([]byte(source.GetRepository().GetKey()))
+		if err != nil {
+			return nil, fmt.Errorf("its key %w", err)
+		}
+		return &repository{url: address, key: key}, nil
 	case source.GetRelease():
 		return openRelease(wanted)
 	}
@@ -89,7 +93,18 @@ func reopenFolder(f *warrenv1.PackageFolder) (Packages, error) {
 			}
 		}
 	}
+	if err := folder(f.GetPath()).verify(); err != nil {
+		return nil, err
+	}
 	return folder(f.GetPath()), nil
+}
+
+// CheckFolder returns why later commands would refuse a folder if the cluster remembered it.
+func CheckFolder(f *warrenv1.PackageFolder) error {
+	if _, err := reopenFolder(f); err != nil {
+		return err
+	}
+	return folder(f.GetPath()).checkOneVersion()
 }
 
 // plainTarget matches targets of ssh without characters that a shell interprets.

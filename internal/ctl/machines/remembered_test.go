@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ProtonMail/go-crypto/openpgp"
+
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -52,7 +54,7 @@ func TestRememberedFolder(t *testing.T) {
 }
 
 func TestRememberedRepository(t *testing.T) {
-	want := repository{url: "https://packages.example", key: armor}
+	want := repository{url: "https://packages.example", key: armored(t, openpgp.PublicKeyType, newKey(t).Serialize)}
 	source, err := Describe(&want)
 	if err != nil {
 		t.Fatal(err)

@@ -4,16 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/url"
 	"os"
 	"path"
-	"path/filepath"
-	"regexp"
 	"strings"
 
 	"github.com/cuemby/warren/internal/ctl/failure"
-	"github.com/cuemby/warren/internal/software"
 	"github.com/cuemby/warren/internal/texts"
 )
 
@@ -59,6 +55,9 @@ func (s Source) Open(ctx context.Context, wanted string) (Packages, error) {
 	if info, err := os.Stat(s.Packages); err != nil || !info.IsDir() {
 		return nil, failure.Usagef("--packages: %s is neither a folder, nor a URL, nor the word release or repositories", s.Packages)
 	}
+	if err := folder(s.Packages).verify(); err != nil {
+		return nil, fmt.Errorf("nothing was changed: %w: copy the packages again, or run `make packages`", err)
+	}
 	return folder(s.Packages), nil
 }
 
@@ -71,63 +70,11 @@ func (known) Offer(_ context.Context, _ *Machine, names ...string) ([]string, er
 
 func (known) Close() error { return nil }
 
-// folder contains files of packages.
-type folder string
-
-// Offer copies the files to the machine.
-func (f folder) Offer(ctx context.Context, m *Machine, names ...string) ([]string, error) {
-	files, err := f.files(m, names)
-	if err != nil {
-		return nil, err
-	}
-	return m.upload(ctx, files)
-}
-
-// files returns the paths of the packages' files for a machine.
-func (f folder) files(m *Machine, names []string) (files []string, err error) {
-	for _, name := range names {
-		pattern := m.pattern(name)
-		found, err := fs.Glob(os.DirFS(string(f)), pattern)
-		if err != nil {
-			return nil, err
-		}
-		if len(found) != 1 {
-			return nil, fmt.Errorf("%s: the folder %s must contain exactly one file %s, and has %d: `make packages` builds them", m.Name(), f, pattern, len(found))
-		}
-		files = append(files, filepath.Join(string(f), found[0]))
-	}
-	return files, nil
-}
-
-// fileVersion finds the version in the name of a package's file.
-var fileVersion = regexp.MustCompile(`^[a-z-]+(?:_(.+)_[^_]+\.deb|-([0-9].*)-[^-]+\.rpm)$`)
-
-// Versions returns the versions of the programs that a machine would get from a folder, and an error
-// if the folder lacks one of the packages. For other sources, it returns no versions.
-func Versions(from Packages, m *Machine, names []string) (versions []string, err error) {
-	f, ok := from.(folder)
-	if !ok {
-		return nil, nil
-	}
-	files, err := f.files(m, names)
-	for _, file := range files {
-		if parts := fileVersion.FindStringSubmatch(filepath.Base(file)); parts != nil {
-			versions = append(versions, software.ProgramVersion(parts[1]+parts[2]))
-		}
-	}
-	return versions, err
-}
-
-func (folder) Close() error { return nil }
-
 // repository is a package repository that the machines shall use from now on.
 type repository struct {
 	url string
 	key string // ASCII-armored
 }
-
-// armor begins the form of a key that apt, dnf and zypper all accept.
-const armor = "-----BEGIN PGP PUBLIC KEY BLOCK-----"
 
 // repositoryURL checks the URL of a repository, and returns it without a slash at its end.
 func repositoryURL(address string) (string, error) {
@@ -138,6 +85,9 @@ func repositoryURL(address string) (string, error) {
 	if u.User != nil || u.RawQuery != "" || u.Fragment != "" {
 		return "", failure.Usagef("--packages: the URL contains a password or a query, which every user of the machines and of the cluster could read: " +
 			"configure this repository on the machines yourself, and give --packages repositories")
+	}
+	if u.Scheme == "" || u.Host == "" && (u.Scheme != "file" || u.Path == "") {
+		return "", failure.Usagef("--packages: the URL is incomplete: write for example https://packages.example or file:///srv/apt")
 	}
 	return strings.TrimSuffix(u.String(), "/"), nil
 }
@@ -162,8 +112,8 @@ func openRepository(ctx context.Context, address, keyFile string) (Packages, err
 			return nil, fmt.Errorf("get the key of the repository: %w: give it with --packages-key", err)
 		}
 	}
-	if !strings.HasPrefix(strings.TrimSpace(r.key), armor) {
-		return nil, failure.Usagef("the key of the repository does not begin with %q: print it with `gpg --armor --export`", armor)
+	if r.key, err = publicKeys([]byte(r.key)); err != nil {
+		return nil, failure.Usagef("the key of the repository %w: print the public key with `gpg --armor --export`", err)
 	}
 	return r, nil
 }

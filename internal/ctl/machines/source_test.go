@@ -6,12 +6,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ProtonMail/go-crypto/openpgp"
 )
 
 func TestSourceRefusesWrongValues(t *testing.T) {
 	dir := t.TempDir()
 	key, binary := filepath.Join(dir, "key"), filepath.Join(dir, "binary")
-	for file, text := range map[string]string{key: armor + "\n", binary: "\x99\x01"} {
+	for file, text := range map[string]string{key: armored(t, openpgp.PublicKeyType, newKey(t).Serialize), binary: "\x99\x01"} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -30,7 +32,8 @@ func TestSourceRefusesWrongValues(t *testing.T) {
 		{Source{Packages: "http://packages.example"}, "the key of the repository http://packages.example cannot be trusted"},
 		{Source{Packages: "https://me:secret@packages.example", PackagesKey: key}, "--packages: the URL contains a password"},
 		{Source{Packages: "https://packages.example?token=secret", PackagesKey: key}, "--packages: the URL contains a password"},
-		{Source{Packages: "https://packages.example", PackagesKey: binary}, "the key of the repository does not begin with"},
+		{Source{Packages: "https://packages.example", PackagesKey: binary}, "the key of the repository is not an OpenPGP key"},
+		{Source{Packages: "http://", PackagesKey: key}, "--packages: the URL is incomplete"},
 		{Source{Packages: "https://packages.example/\nx", PackagesKey: key}, "--packages: "},
 	} {
 		packages, err := c.source.Open(t.Context(), "dev")
@@ -50,5 +53,12 @@ func TestFolderWithoutPackage(t *testing.T) {
 	}
 	if got, err := (known{}).Offer(t.Context(), nil, "warren-agent"); err != nil || !slices.Equal(got, []string{"warren-agent"}) {
 		t.Error(got, err)
+	}
+}
+
+func TestErrorsContainWholeLines(t *testing.T) {
+	const line = "the public key is not available"
+	if got := lastLines(slices.Repeat([]string{line}, 100)); !strings.HasPrefix(got, line) || len(got) > maxComplaint {
+		t.Errorf("got %q", got)
 	}
 }

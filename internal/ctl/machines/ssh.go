@@ -43,6 +43,7 @@ type Machine struct {
 	// Plan is not nil in a dry run: then it receives all commands that would change the machine.
 	Plan    *Plan
 	control string // the path of the sockets for shared connections
+	reached bool   // ssh has connected before
 }
 
 // Name returns a short name for messages.
@@ -93,6 +94,7 @@ func Connect(ctx context.Context, targets []string) (*Group, error) {
 		if _, err := m.run(ctx, nil, "true"); err != nil {
 			return nil, errors.Join(err, g.Close())
 		}
+		m.reached = true
 		g.Machines = append(g.Machines, m)
 	}
 	return g, nil
@@ -171,6 +173,9 @@ func (m *Machine) execute(ctx context.Context, input io.Reader, script string, a
 	case errors.Is(err, exec.ErrNotFound):
 		return "", errors.New("the program ssh is missing on this machine: install it (openssh-client)")
 	case m.Target != "" && errors.As(err, &exit) && exit.ExitCode() == sshFailed:
+		if m.reached { // the output is that of the interrupted script
+			return "", fmt.Errorf("the connection was lost: when `ssh %s` works again, run the same command again", m.Target)
+		}
 		return "", fmt.Errorf("cannot connect: %s: check that `ssh %s` works", cmp.Or(said, "ssh says nothing more"), m.Target)
 	case strings.Contains(said, "sudo:") && m.Target == "":
 		return "", errors.New("this needs root: run the command with sudo")
@@ -178,5 +183,22 @@ func (m *Machine) execute(ctx context.Context, input io.Reader, script string, a
 		return "", fmt.Errorf("cannot become root: %s: connect as root, or allow sudo without a password", said)
 	}
 	lines := slices.DeleteFunc(strings.Split(said, "\n"), func(line string) bool { return strings.HasSuffix(line, "...") }) // apt's progress
-	return "", errors.New(cmp.Or(texts.Tail(strings.Join(lines, "\n"), 600), err.Error()))
+	return "", errors.New(cmp.Or(lastLines(lines), err.Error()))
+}
+
+// maxComplaint limits how many bytes of a failed command's output an error contains.
+const maxComplaint = 1200
+
+// lastLines returns the last lines that fit into an error. It shortens only a line that is too long
+// by itself.
+func lastLines(lines []string) string {
+	text := strings.Join(lines, "\n")
+	if len(text) <= maxComplaint {
+		return text
+	}
+	text = texts.Tail(text, maxComplaint)
+	if _, whole, ok := strings.Cut(text, "\n"); ok {
+		return whole
+	}
+	return "…" + text
 }

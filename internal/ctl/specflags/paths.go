@@ -17,6 +17,7 @@ var others = map[string]string{
 	"drain_within":                    "--deadline",
 	"spec.heartbeat_interval":         "--heartbeat-interval",
 	"spec.node_grace":                 "--node-grace",
+	"spec.certificate_life":           "--certificate-life",
 	"spec.restart_grace":              "--restart-grace",
 	"spec.network.node_range":         "--node-range",
 	"spec.network.node_prefix":        "--node-prefix",

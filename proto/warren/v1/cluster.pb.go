@@ -488,7 +488,7 @@ type PackageSource struct {
 	//	*PackageSource_Release
 	Kind isPackageSource_Kind `protobuf_oneof:"kind"`
 	// How ssh reaches each machine, such as root@m1, by the hostname of the machine. Upgrades copy the
-	// files of a folder or a release over SSH.
+	// files of a folder or a release over SSH, and configure a new repository.
 	SshTargets    map[string]string `protobuf:"bytes,4,rep,name=ssh_targets,json=sshTargets,proto3" json:"ssh_targets,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -661,7 +661,10 @@ type PackageRepository struct {
 	// The URL, without a user, a password or a query.
 	Url string `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
 	// The public key that signs the repository, in ASCII armor.
-	Key           string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Key string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// `warrenctl` has configured the repository on all machines, so their agents can upgrade them. Until
+	// then, an upgrade configures it over SSH.
+	InUse         bool `protobuf:"varint,3,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -708,6 +711,13 @@ func (x *PackageRepository) GetKey() string {
 		return x.Key
 	}
 	return ""
+}
+
+func (x *PackageRepository) GetInUse() bool {
+	if x != nil {
+		return x.InUse
+	}
+	return false
 }
 
 // The address at which people open the dashboard, and the identity provider at which they sign in
@@ -1650,10 +1660,11 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\x04path\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80 R\x04path\x12$\n" +
 	"\bcomputer\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\bcomputer\x12\x14\n" +
-	"\x05owner\x18\x03 \x01(\rR\x05owner\"|\n" +
+	"\x05owner\x18\x03 \x01(\rR\x05owner\"\xa1\x01\n" +
 	"\x11PackageRepository\x12H\n" +
-	"\x03url\x18\x01 \x01(\tB6\xbaH3r1\x18\x80\x102,^[a-z][a-z0-9+.-]*://[^@/?#\\s]*(/[^?#\\s]*)?$R\x03url\x12\x1d\n" +
-	"\x03key\x18\x02 \x01(\tB\v\xbaH\br\x06\x10\x01\x18\x80\x80\x04R\x03key\"\xd0\x02\n" +
+	"\x03url\x18\x01 \x01(\tB6\xbaH3r1\x18\x80\x102,^[a-z][a-z0-9+.-]*://[^@/?#\\s]*(/[^?#\\s]*)?$R\x03url\x12+\n" +
+	"\x03key\x18\x02 \x01(\tB\x19\xbaH\x16r\x14\x10\x01\x18\x80\x80\x04\xba\x01\vPRIVATE KEYR\x03key\x12\x15\n" +
+	"\x06in_use\x18\x03 \x01(\bR\x05inUse\"\xd0\x02\n" +
 	"\x11DashboardSettings\x12\x1c\n" +
 	"\x04host\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04host\x12 \n" +
 	"\x06issuer\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\x06issuer\x12%\n" +
