@@ -52,7 +52,11 @@ else
 fi
 [ ${#files[@]} = 1 ] ||
 	fail "nothing was changed: $folder must contain exactly one package warrenctl for this machine, and has ${#files[@]}: \"make packages\" builds them"
+[ ! -e "$folder/SHA256SUMS" ] || (cd "$folder" && sha256sum --check --quiet --ignore-missing SHA256SUMS >&2) ||
+	fail "nothing was changed: the packages in $folder do not match its SHA256SUMS: copy them again, or run \"make packages\""
 version=$(version_of "${files[0]}")
+[[ $version != 0~* && $version != 0.[0-3].* ]] ||
+	fail "nothing was changed: the packages in $folder are older than 0.4.0, and cannot install themselves: \"make packages\" builds new ones"
 
 # The new warrenctl does the work without being installed, so nothing changes until its checks have
 # passed. /tmp may forbid running programs.
@@ -80,7 +84,15 @@ if [ -z "$before" ]; then
 		echo "Another program uses port 80 or 443, so warren-ingress is not installed. \"sudo warrenctl cluster create --ingress\" adds it later." >&2
 	fi
 fi
-ctl cluster create "${flags[@]}" >/dev/null
+if [[ -n $before && $before != "$version" ]] && printf '%s\n' "$version" "$before" | sort --version-sort --check=quiet; then
+	echo "This is a downgrade: version $version is older than the installed version $before." >&2
+fi
+if [[ -n $before && -s /var/lib/warren/manager/identity.pem && -s /var/lib/warren/agent/identity.pem ]]; then
+	# This only starts stopped daemons. The cluster remembers the folder after the upgrade has succeeded.
+	said=$(ctl cluster create 2>&1) || fail "$said"
+else
+	ctl cluster create "${flags[@]}" >/dev/null
+fi
 
 if [ -n "$before" ]; then
 	# With the version, the command also returns to an older commit, if the data allows it.

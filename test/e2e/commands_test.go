@@ -105,6 +105,8 @@ import (
 //	                       its ACME directory. The CA finds host names only in its /etc/hosts
 //	provider               run an identity provider, whose URL becomes $PROVIDER; it signs in anna,
 //	                       who belongs to the group ops
+//	checkout [--next] M... make /root on the machines look like Warren's repository after
+//	                       "make packages"; with --next, for a later release
 var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"cluster":   tell(startCluster),
 	"join":      tell(joinCluster),
@@ -134,6 +136,7 @@ var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"ingress":   startIngress,
 	"thief":     runThief,
 	"page":      usePage,
+	"checkout":  tell(putCheckout),
 }
 
 var errUsage = errors.New("wrong arguments: see the list of commands in test/e2e")

@@ -219,8 +219,6 @@ func (r *reader) prepare(ctx context.Context) error {
 	return putBuild(r.own.HostPath("/root"), packages)
 }
 
-func init() { commands["checkout"] = tell(putCheckout) }
-
 // putCheckout runs the script command "checkout [--next] M...". It makes /root on the machines look like
 // Warren's repository after "make packages", or with --next, after the same for a later release.
 func putCheckout(s *story, names []string) error {
