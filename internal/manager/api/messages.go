@@ -25,6 +25,7 @@ var patterns = map[string]string{
 	"spec.name":                       specs.NameRule,
 	"spec.alerts.name":                "must be 1 to 63 characters of a-z, 0-9, _ and -, starting and ending with a letter or digit",
 	"spec.networks.aliases":           specs.AliasRule,
+	"spec.packages.repository.url":    "must be a URL such as https://packages.example, without a password or a query",
 	"spec.endpoint.ports.name":        clusterspec.LabelRule,
 	"spec.task.host_ports.name":       clusterspec.LabelRule,
 	"spec.labels":                     "the key of a label must be 1 to 128 letters, digits and _ . / -, starting and ending with a letter or digit",
