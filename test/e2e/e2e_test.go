@@ -28,7 +28,7 @@ const built = "../../bin"
 // for machines to boot, or for time to pass. So with one script for each processor, the processors
 // would be idle most of the time. With more scripts than storiesAtOnce, the scripts slow each other
 // down.
-const storiesAtOnce = 4
+const storiesAtOnce = 3
 
 func TestMain(m *testing.M) {
 	flag.Parse()
