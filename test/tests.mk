@@ -70,7 +70,8 @@ endif
 
 # Test binaries are compiled by whoever calls make, and run as root.
 TEST_EXEC  := $(if $(SUDO),-exec 'sudo -E env "PATH=$(PATH)"')
-UNITS       = $$(go list ./... | grep -v /test/e2e$$)
+# The slow packages at the end of the alphabet start first. Otherwise they would run alone at the end.
+UNITS       = ./test/dashboard ./internal/manager/simulation ./test/machine $$(go list ./... | grep -v /test/e2e$$)
 UNIT_FLAGS  = $(if $(filter 0,$(SEED)),-count 1) -p $$(($$(nproc) + 2)) -vet=off -timeout 30m $(TEST_EXEC)
 # scrypt, which has no goroutines, would be five times as slow with the race detector.
 RACE       := -race -gcflags=golang.org/x/crypto/scrypt=-race=false
