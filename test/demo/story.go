@@ -215,12 +215,14 @@ func awaitWebServers(ctx context.Context, machines ...*machine.Machine) error {
 	})
 }
 
-// awaitReport waits until the managers report that all web servers run.
+// awaitReport waits until the managers know that all web servers run, and that m1 does not answer. A
+// new leader counts a manager as reachable until its first heartbeat has failed.
 func (d *demo) awaitReport(ctx context.Context) error {
-	return cluster.Await(ctx, "the report about the web servers", func(ctx context.Context) error {
-		services, err := d.m2.Run(ctx, "warrenctl", "service", "ls")
-		if err == nil && !strings.Contains(services, fmt.Sprintf(" %d/%[1]d", webReplicas)) {
-			err = errors.New(services)
+	return cluster.Await(ctx, "the report about the web servers and m1", func(ctx context.Context) error {
+		lists, err := d.m2.Run(ctx, "sh", "-ec", "warrenctl service ls; "+listManagers)
+		running := strings.Contains(lists, fmt.Sprintf(" %d/%[1]d", webReplicas))
+		if err == nil && (!running || !strings.Contains(lists, "Unreachable")) {
+			err = errors.New(lists)
 		}
 		return err
 	})
