@@ -117,7 +117,7 @@ func (c shown) check(parser *kong.Kong) error {
 	resetFlags(parser.Model.Node)
 	_, err = parser.Parse(args)
 	// The file in this command exists only on the machine of the page's reader.
-	if err != nil && strings.Contains(err.Error(), "no such file") {
+	if err != nil && (strings.Contains(err.Error(), "no such file") || strings.Contains(err.Error(), "permission denied")) {
 		return nil
 	}
 	return err

@@ -20,7 +20,7 @@ func whySkipped() string {
 	var skipped []string
 	switch {
 	case os.Geteuid() != 0:
-		skipped = append(skipped, "tests with containers, mounts, network namespaces or test machines: they need root")
+		skipped = append(skipped, "tests with containers, mounts, owners of files, network namespaces or test machines: they need root")
 	case flag.Lookup("test.run").Value.String() == "":
 		skipped = append(skipped, "the stories in test/e2e: they need built programs, and take many minutes",
 			"tests that need containerd, nft or test machines, if \"make setup\" has not installed these")

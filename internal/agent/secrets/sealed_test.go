@@ -80,6 +80,9 @@ func (m *machine) files(n int) []string {
 func TestSecretsOnDiskAfterReboot(t *testing.T) { synctest.Test(t, testSecretsOnDisk) }
 
 func testSecretsOnDisk(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it mounts folders for secrets and changes their owners")
+	}
 	m := &machine{t: t, dir: filepath.Join(t.TempDir(), "secrets"), key: 1}
 	a := assignment("t1", &warrenv1.SecretUse{Name: "password", Version: 1}, &warrenv1.SecretUse{Name: "token", Version: 2})
 	password := &warrenv1.SecretValue{Id: "secret/password", Version: 1, Value: []byte("hunter2")}
@@ -142,6 +145,9 @@ func testSecretsOnDisk(t *testing.T) {
 func TestSecretsSealedAgain(t *testing.T) { synctest.Test(t, testSealedAgain) }
 
 func testSealedAgain(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it mounts folders for secrets and changes their owners")
+	}
 	m := &machine{t: t, dir: filepath.Join(t.TempDir(), "secrets"), key: 1}
 	key := func() string {
 		text, err := os.ReadFile(filepath.Join(m.dir, "key"))

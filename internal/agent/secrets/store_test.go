@@ -21,6 +21,9 @@ const (
 )
 
 func newStore(t *testing.T) *secrets.Store {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it mounts folders for secrets and changes their owners")
+	}
 	dir := t.TempDir()
 	t.Cleanup(func() {
 		if err := secrets.RemoveAll(dir); err != nil {

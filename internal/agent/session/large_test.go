@@ -3,6 +3,7 @@ package session
 import (
 	"errors"
 	"net"
+	"os"
 	"testing"
 	"time"
 
@@ -63,6 +64,9 @@ func TestPatienceGrowsWithCluster(t *testing.T) {
 }
 
 func TestIdleConnectionFailsIfMachineOfManagerIsSilent(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it attaches a filter to a socket")
+	}
 	t.Parallel()
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {

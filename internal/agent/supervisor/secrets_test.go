@@ -1,6 +1,7 @@
 package supervisor
 
 import (
+	"os"
 	"slices"
 	"syscall"
 	"testing"
@@ -12,6 +13,9 @@ import (
 )
 
 func TestSignalForSecretThatChangesDuringStart(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it changes the owner of a secret")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.stop()

@@ -11,6 +11,9 @@ import (
 )
 
 func TestVolumeSnapshotOnBtrfs(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it mounts a file system")
+	}
 	image, disk := filepath.Join(t.TempDir(), "disk"), t.TempDir()
 	for _, command := range [][]string{{"truncate", "-s", "256M", image}, {"mkfs.btrfs", "-q", image}, {"mount", "-o", "loop", image, disk}} {
 		if out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput(); err != nil {

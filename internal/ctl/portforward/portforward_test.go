@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -159,6 +160,9 @@ func exchange(address string, data []byte) ([]byte, error) {
 }
 
 func TestPortForwardManyConnections(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: the agent enters network namespaces")
+	}
 	var idle net.Conn // is open until the forwarder has ended
 	t.Cleanup(func() { idle.Close() })
 	local, reported := forwardTo(t, startCluster(t), serveEchoes(t, ""))
@@ -182,6 +186,9 @@ func TestPortForwardManyConnections(t *testing.T) {
 }
 
 func TestPortForwardAfterRestartOfManager(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: the agent enters network namespaces")
+	}
 	c := startCluster(t)
 	local, reported := forwardTo(t, c, serveEchoes(t, "hello "))
 	open, err := net.Dial("tcp", local)
@@ -208,6 +215,9 @@ func TestPortForwardAfterRestartOfManager(t *testing.T) {
 }
 
 func TestPortForwardUDPPacketsOfSeveralClients(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: the agent enters network namespaces")
+	}
 	server, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -248,6 +258,9 @@ func TestPortForwardUDPPacketsOfSeveralClients(t *testing.T) {
 }
 
 func TestPortForwardToClosedPortResetsConnection(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: the agent enters network namespaces")
+	}
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -17,6 +18,9 @@ import (
 // If a node loses its power, it does not close its connections. When the managers withdraw the
 // node's task, the requests on these connections must continue on another task.
 func TestRequestOfLostNodeContinuesOnOtherTask(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it attaches a filter to a socket")
+	}
 	t.Parallel()
 	in := newIngress(t)
 	accepted := make(chan *net.TCPConn, 1)

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
 
@@ -82,6 +83,9 @@ func TestUpdateByDockerClientChangesOnlyItsField(t *testing.T) {
 }
 
 func TestServiceOfDockerClientRunsAndIsRemoved(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: the agent changes the owner of a secret")
+	}
 	c := simcluster.Start(t, "n1")
 	d := dial(t, c.DockerSocket())
 	network, err := d.NetworkCreate(t.Context(), "back", client.NetworkCreateOptions{Driver: "overlay"})

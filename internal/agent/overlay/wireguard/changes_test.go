@@ -3,6 +3,7 @@ package wireguard
 import (
 	"maps"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -58,6 +59,9 @@ func sameConfig(t interface{ Fatalf(string, ...any) }, got, want Config) {
 }
 
 func TestUserspaceDeviceReachesWantedConfiguration(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it listens on ports below 1024")
+	}
 	rapid.Check(t, func(t *rapid.T) {
 		actual := device.NewDevice(tuntest.NewChannelTUN().TUN(), conn.NewDefaultBind(), device.NewLogger(device.LogLevelSilent, ""))
 		defer actual.Close()

@@ -126,6 +126,9 @@ func diskBytes(t *testing.T, path string) int64 {
 }
 
 func TestArchiveRoundTrip(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it changes owners or mounts a file system")
+	}
 	from, to := t.TempDir(), t.TempDir()
 	fill(t, from)
 	archive := pack(t, from)
@@ -165,6 +168,9 @@ func TestLargeArchiveReadByZstdProgram(t *testing.T) {
 }
 
 func TestArchiveNeedsLittleMemory(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it changes owners or mounts a file system")
+	}
 	dir := t.TempDir()
 	fill(t, dir)
 	var header zstd.Header
@@ -177,6 +183,9 @@ func TestArchiveNeedsLittleMemory(t *testing.T) {
 // GNU tar must be able to read the archives of this package, and this package must be able to read
 // the archives of GNU tar.
 func TestArchiveExchangeWithGNUTar(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it changes owners or mounts a file system")
+	}
 	from := t.TempDir()
 	fill(t, from)
 	tarProgram := func(in io.Reader, args ...string) []byte {
@@ -287,6 +296,9 @@ func checkOutside(t *testing.T, parent string) {
 
 // An absolute path loses its slash, as in GNU tar, and a later entry replaces an earlier one.
 func TestArchiveEntryReplacesEarlierEntry(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it changes owners or mounts a file system")
+	}
 	dir := t.TempDir()
 	archive := tarOf(t,
 		tar.Header{Name: "/a/b", Uname: "1", Mode: 0o600}, tar.Header{Name: "./a/b", Uname: "2", Mode: 0o600},
@@ -363,6 +375,9 @@ func change(t *testing.T, random *rand.Rand, dir string) {
 }
 
 func TestChangePackerCopiesRandomChanges(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it changes owners or mounts a file system")
+	}
 	for seed := range uint64(12) {
 		random := rand.New(rand.NewPCG(seed, 1)) //nolint:gosec // a test
 		from, to := t.TempDir(), t.TempDir()
@@ -401,6 +416,9 @@ func TestVolumeThatDoesNotFitOnDiskIsRefused(t *testing.T) {
 }
 
 func TestExtractLeavesSpaceOnDisk(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it changes owners or mounts a file system")
+	}
 	disk := t.TempDir()
 	must(t, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=100m"))
 	t.Cleanup(func() { must(t, unix.Unmount(disk, 0)) })

@@ -116,6 +116,9 @@ func backup(t *testing.T, node Transfer) []*warrenv1.RelayResponse {
 }
 
 func TestVolumeBackupAndRestore(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: it changes owners")
+	}
 	_, from := newNode(t, "old row")
 	archive := backup(t, from)
 	var noFiles bytes.Buffer // what `tar c .` writes in an empty folder
