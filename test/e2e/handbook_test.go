@@ -220,7 +220,7 @@ func (r *reader) prepare(ctx context.Context) error {
 }
 
 // putCheckout runs the script command "checkout [--next] M...". It makes /root on the machines look like
-// Warren's repository after "make packages", or with --next, after the same for a later release.
+// Warren's repository after "make packages". With --next, the packages are those of a later release.
 func putCheckout(s *story, names []string) error {
 	from := packages
 	if len(names) > 0 && names[0] == "--next" {

@@ -184,7 +184,7 @@ func refusal(s state.Snapshot, service *warrenv1.Service, slots []slot.Slot, in 
 
 // triedAgain reports whether the managers have tried a node a second time, and the first ended tasks
 // of the slot are deleted, so that allRefused can no longer see all nodes that have refused. The wait
-// shows how many tasks there were, because it doubles with each of them from the second one on.
+// doubles after each refused task except the first, so its length shows how many tasks were refused.
 func triedAgain(in *slot.Slot, wait time.Duration) bool {
 	nodes := map[string]bool{}
 	for _, t := range in.Ended {
