@@ -135,49 +135,22 @@ func node(r *warrenv1.Reason) string {
 	return fmt.Sprintf("%s; waits for it until %s, as --on-node-loss says", text, n.GetWaitsUntil().AsTime().Format(time.RFC3339))
 }
 
-// dependency returns a text that explains for which service a new service waits.
+// dependency returns a text that explains for which service a new service or a rollout waits.
 func dependency(d *warrenv1.DependencyReason) string {
-	text := "waits for service " + d.GetService()
-	switch {
-	case d.GetMissing():
-		return text + ", which does not exist"
-	case d.GetCondition() == warrenv1.DependencyCondition_DEPENDENCY_CONDITION_HEALTHY:
-		return text + " to be healthy"
-	case d.GetCondition() == warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED:
-		return text + " to complete"
+	if d.GetMissing() {
+		return "waits for service " + d.GetService() + ", which does not exist"
 	}
-	return text + " to start"
+	return "waits for service " + d.GetService() + " " + condition(d)
 }
 
-// rollout returns a text that explains why a rollout is in its current state.
-func rollout(r *warrenv1.Reason) string {
-	d := r.GetRollout()
-	var text string
-	switch r.GetCode() {
-	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_PAUSED:
-		return "paused" + by(d.GetBy())
-	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_SUPERSEDED:
-		return fmt.Sprintf("given up for revision %d%s", d.GetRevision(), by(d.GetBy()))
-	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_WAITS:
-		if d.GetWeight() == 0 {
-			return "every new task is good: promote it to send them the connections"
-		}
-		return fmt.Sprintf("%d %% of the connections go to revision %d and all is well: promote it to go on", d.GetWeight(), d.GetRevision())
-	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_DEADLINE:
-		text = "no task was found good for " + d.GetDeadline().AsDuration().String()
-	default:
-		text = fmt.Sprintf("%d of %d slots failed", d.GetFailed(), d.GetSlots())
+func condition(d *warrenv1.DependencyReason) string {
+	switch d.GetCondition() {
+	case warrenv1.DependencyCondition_DEPENDENCY_CONDITION_HEALTHY:
+		return "to be healthy"
+	case warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED:
+		return "to complete"
 	}
-	if d.GetTask() != "" {
-		text += ": " + d.GetTask() + because(d.GetTaskProblem())
-	}
-	switch d.GetConsequence() {
-	case warrenv1.RolloutConsequence_ROLLOUT_CONSEQUENCE_CONTINUES:
-		text += "; the rollout continues"
-	case warrenv1.RolloutConsequence_ROLLOUT_CONSEQUENCE_NO_ROLLBACK:
-		text += "; no earlier revision is kept to which it could roll back"
-	}
-	return text
+	return "to start"
 }
 
 func because(text string) string {

@@ -145,11 +145,13 @@ var groups = []Group{
 		{Path: "update.max_failure_ratio", Title: "Failure ratio", Flag: "update-max-failure-ratio", Value: "RATIO", Help: "Share of the tasks, from 0 to 1, that may fail before the rollout fails (default 0)", kind: ratio},
 		{Path: "update.failure_action", Title: "Failure action", Flag: "update-failure-action", Value: "ACTION", Help: "What to do when a rollout fails: rollback, pause or continue (default rollback)"},
 		{Path: "update.progress_deadline", Title: "Progress deadline", Flag: "update-progress-deadline", Value: "DURATION", Help: "Time without progress after which a rollout fails (default 10m)", kind: usualDuration},
+		{Path: "update.request_check", Title: "Request check", Flag: "update-request-check", Value: "STATE", Help: "Whether a rollout fails if clearly more web requests fail with the new revision than with the old one: on or off (default on; off for services that Warren 0.3 or older has created)"},
 		{Path: "update.max_unavailable", Title: "Max unavailable", Flag: "update-max-unavailable", Aliases: "max-unavailable", Value: "N", Help: "Stop-first order: number of tasks that may be missing while a node is drained or the service is rebalanced (default: --update-parallelism)"},
 	}},
 	{Title: "Automatic updates", Services: true, Fields: []*Field{
 		{Path: "auto_update.level", Title: "Images", Flag: "auto-update", Only: "create,update", Value: "IMAGES", Help: "Which newer images are installed without a command, as an ordinary rollout: tag (when the tag names another image), patch (also 1.27.4 instead of 1.27.3), minor (also 1.28.0) or never (default never)", kind: choice(warrenv1.AutoUpdateLevel(0).Descriptor(), "default"), apply: applyAutoUpdate},
 		{Path: "auto_update.window", Title: "Window", Flag: "auto-update-window", Only: "create,update", Value: "CRON", Help: "Minutes in which automatic updates may start, as a cron expression in UTC: '* 2-4 * * *' for 2:00 to 4:59 (default: at any time)"},
+		{Path: "auto_update.min_age", Title: "Minimum age", Flag: "auto-update-min-age", Only: "create,update", Value: "DURATION", Help: "Time to wait after the cluster has first seen a newer image, such as 3d (default 0s)"},
 	}},
 	{Title: "Rollback", Services: true, Fields: []*Field{
 		{Path: "rollback.parallelism", Title: "Parallelism", Flag: "rollback-parallelism", Value: "N", Help: "Number of tasks to replace at a time in a rollback; 0 for all at once (default: as in an update)", kind: parallelism},

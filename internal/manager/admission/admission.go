@@ -70,7 +70,10 @@ func Create(s state.Snapshot, t *state.Transaction, id string, spec *warrenv1.Se
 
 // NewService returns a service at its first revision.
 func NewService(id string, spec *warrenv1.ServiceSpec, by, trace string) *warrenv1.Service {
-	return &warrenv1.Service{Meta: &warrenv1.Meta{Id: id}, Spec: spec, Revision: 1, LastRevision: 1, WrittenBy: by, Trace: trace, KeepsClients: true}
+	return &warrenv1.Service{
+		Meta: &warrenv1.Meta{Id: id}, Spec: spec, Revision: 1, LastRevision: 1, WrittenBy: by, Trace: trace,
+		KeepsClients: true, ChecksRequests: true,
+	}
 }
 
 // NewRevision returns a new revision with the service's current template. If the image has a tag, and a

@@ -278,6 +278,9 @@ func (v *survey) failureReason(failed uint32) *warrenv1.Reason {
 		v.nameTask(why, v.failedTask)
 		return reasonOf(warrenv1.ReasonCode_REASON_CODE_ROLLOUT_TASKS_FAILED, why)
 	}
+	if why := v.requestFailure(); why != nil {
+		return why
+	}
 	if r.GetState() != running || v.unfinished == 0 {
 		return nil
 	}

@@ -169,6 +169,10 @@ const (
 	// ContainerSpec.docker_socket. An agent without this feature ignores the field, and mounts the node's own
 	// Docker if the container mounts /var/run/docker.sock.
 	AgentFeature_AGENT_FEATURE_DOCKER_SOCKET AgentFeature = 10
+	// Task.held. An agent without this feature would start such a task at once.
+	AgentFeature_AGENT_FEATURE_HELD_TASKS AgentFeature = 11
+	// Commands that run before and after the start of a program, and before its stop.
+	AgentFeature_AGENT_FEATURE_HOOKS AgentFeature = 12
 )
 
 // Enum value maps for AgentFeature.
@@ -185,6 +189,8 @@ var (
 		8:  "AGENT_FEATURE_LOG_DRIVERS",
 		9:  "AGENT_FEATURE_IMAGES",
 		10: "AGENT_FEATURE_DOCKER_SOCKET",
+		11: "AGENT_FEATURE_HELD_TASKS",
+		12: "AGENT_FEATURE_HOOKS",
 	}
 	AgentFeature_value = map[string]int32{
 		"AGENT_FEATURE_UNSPECIFIED":        0,
@@ -198,6 +204,8 @@ var (
 		"AGENT_FEATURE_LOG_DRIVERS":        8,
 		"AGENT_FEATURE_IMAGES":             9,
 		"AGENT_FEATURE_DOCKER_SOCKET":      10,
+		"AGENT_FEATURE_HELD_TASKS":         11,
+		"AGENT_FEATURE_HOOKS":              12,
 	}
 )
 
@@ -2284,7 +2292,7 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\x10NODE_STATE_READY\x10\x01\x12\x16\n" +
 	"\x12NODE_STATE_UNKNOWN\x10\x02\x12\x1b\n" +
 	"\x17NODE_STATE_DISCONNECTED\x10\x03\x12\x13\n" +
-	"\x0fNODE_STATE_DOWN\x10\x04*\xd8\x02\n" +
+	"\x0fNODE_STATE_DOWN\x10\x04*\x8f\x03\n" +
 	"\fAgentFeature\x12\x1d\n" +
 	"\x19AGENT_FEATURE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15AGENT_FEATURE_SECRETS\x10\x01\x12\x19\n" +
@@ -2297,7 +2305,9 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\x19AGENT_FEATURE_LOG_DRIVERS\x10\b\x12\x18\n" +
 	"\x14AGENT_FEATURE_IMAGES\x10\t\x12\x1f\n" +
 	"\x1bAGENT_FEATURE_DOCKER_SOCKET\x10\n" +
-	"*_\n" +
+	"\x12\x1c\n" +
+	"\x18AGENT_FEATURE_HELD_TASKS\x10\v\x12\x17\n" +
+	"\x13AGENT_FEATURE_HOOKS\x10\f*_\n" +
 	"\vIngressMark\x12\x1c\n" +
 	"\x18INGRESS_MARK_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14INGRESS_MARK_ALLOWED\x10\x01\x12\x18\n" +

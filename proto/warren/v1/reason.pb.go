@@ -112,6 +112,17 @@ const (
 	// The node's disk is full, or has not enough room for the image. In the second case, the field `disk`
 	// has details.
 	ReasonCode_REASON_CODE_DISK_FULL ReasonCode = 37
+	// The rollout waits for a service in depends_on. For this code and the next three, the field `rollout`
+	// has details.
+	ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE ReasonCode = 38
+	// A service in depends_on has failed, or has not met its condition within the progress deadline.
+	ReasonCode_REASON_CODE_ROLLOUT_DEPENDENCY_FAILED ReasonCode = 39
+	// The rollout stops no task, because too many tasks are unavailable already.
+	ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE ReasonCode = 40
+	// Clearly more web requests fail with the new revision than with the old one.
+	ReasonCode_REASON_CODE_ROLLOUT_REQUESTS_FAILED ReasonCode = 41
+	// A command that runs before or after the start of the program has failed.
+	ReasonCode_REASON_CODE_HOOK_FAILED ReasonCode = 42
 )
 
 // Enum value maps for ReasonCode.
@@ -155,46 +166,56 @@ var (
 		35: "REASON_CODE_CA_ACCOUNT_KEY",
 		36: "REASON_CODE_FILE_SERVER_FAILED",
 		37: "REASON_CODE_DISK_FULL",
+		38: "REASON_CODE_ROLLOUT_AWAITS_SERVICE",
+		39: "REASON_CODE_ROLLOUT_DEPENDENCY_FAILED",
+		40: "REASON_CODE_ROLLOUT_UNAVAILABLE",
+		41: "REASON_CODE_ROLLOUT_REQUESTS_FAILED",
+		42: "REASON_CODE_HOOK_FAILED",
 	}
 	ReasonCode_value = map[string]int32{
-		"REASON_CODE_UNSPECIFIED":              0,
-		"REASON_CODE_NO_NODE_FITS":             1,
-		"REASON_CODE_NOT_PLACEABLE":            2,
-		"REASON_CODE_IMAGE_UNAUTHORIZED":       3,
-		"REASON_CODE_IMAGE_NOT_FOUND":          4,
-		"REASON_CODE_IMAGE_NO_PLATFORM":        5,
-		"REASON_CODE_REGISTRY_UNREACHABLE":     6,
-		"REASON_CODE_IMAGE_PULL_FAILED":        7,
-		"REASON_CODE_PROGRAM_NOT_FOUND":        8,
-		"REASON_CODE_PROGRAM_NOT_EXECUTABLE":   9,
-		"REASON_CODE_MOUNT_SOURCE_MISSING":     10,
-		"REASON_CODE_START_FAILED":             11,
-		"REASON_CODE_NOT_LISTENING":            12,
-		"REASON_CODE_NOT_ATTACHED":             13,
-		"REASON_CODE_NOT_HEALTHY_YET":          14,
-		"REASON_CODE_UNHEALTHY":                15,
-		"REASON_CODE_PROGRAM_EXITED":           16,
-		"REASON_CODE_OUT_OF_MEMORY":            17,
-		"REASON_CODE_END_UNSEEN":               18,
-		"REASON_CODE_NODE_DOWN":                19,
-		"REASON_CODE_NODE_REMOVED":             20,
-		"REASON_CODE_ROLLOUT_PAUSED":           21,
-		"REASON_CODE_ROLLOUT_TASKS_FAILED":     22,
-		"REASON_CODE_ROLLOUT_DEADLINE":         23,
-		"REASON_CODE_ROLLOUT_WAITS":            24,
-		"REASON_CODE_ROLLOUT_SUPERSEDED":       25,
-		"REASON_CODE_REGISTRY_RATE_LIMITED":    26,
-		"REASON_CODE_WAITS_FOR_SERVICE":        27,
-		"REASON_CODE_CERTIFICATE_DNS":          28,
-		"REASON_CODE_CERTIFICATE_CONNECTION":   29,
-		"REASON_CODE_CERTIFICATE_OTHER_SERVER": 30,
-		"REASON_CODE_CERTIFICATE_RATE_LIMITED": 31,
-		"REASON_CODE_CA_UNREACHABLE":           32,
-		"REASON_CODE_CERTIFICATE_SECRET":       33,
-		"REASON_CODE_CERTIFICATE_FAILED":       34,
-		"REASON_CODE_CA_ACCOUNT_KEY":           35,
-		"REASON_CODE_FILE_SERVER_FAILED":       36,
-		"REASON_CODE_DISK_FULL":                37,
+		"REASON_CODE_UNSPECIFIED":               0,
+		"REASON_CODE_NO_NODE_FITS":              1,
+		"REASON_CODE_NOT_PLACEABLE":             2,
+		"REASON_CODE_IMAGE_UNAUTHORIZED":        3,
+		"REASON_CODE_IMAGE_NOT_FOUND":           4,
+		"REASON_CODE_IMAGE_NO_PLATFORM":         5,
+		"REASON_CODE_REGISTRY_UNREACHABLE":      6,
+		"REASON_CODE_IMAGE_PULL_FAILED":         7,
+		"REASON_CODE_PROGRAM_NOT_FOUND":         8,
+		"REASON_CODE_PROGRAM_NOT_EXECUTABLE":    9,
+		"REASON_CODE_MOUNT_SOURCE_MISSING":      10,
+		"REASON_CODE_START_FAILED":              11,
+		"REASON_CODE_NOT_LISTENING":             12,
+		"REASON_CODE_NOT_ATTACHED":              13,
+		"REASON_CODE_NOT_HEALTHY_YET":           14,
+		"REASON_CODE_UNHEALTHY":                 15,
+		"REASON_CODE_PROGRAM_EXITED":            16,
+		"REASON_CODE_OUT_OF_MEMORY":             17,
+		"REASON_CODE_END_UNSEEN":                18,
+		"REASON_CODE_NODE_DOWN":                 19,
+		"REASON_CODE_NODE_REMOVED":              20,
+		"REASON_CODE_ROLLOUT_PAUSED":            21,
+		"REASON_CODE_ROLLOUT_TASKS_FAILED":      22,
+		"REASON_CODE_ROLLOUT_DEADLINE":          23,
+		"REASON_CODE_ROLLOUT_WAITS":             24,
+		"REASON_CODE_ROLLOUT_SUPERSEDED":        25,
+		"REASON_CODE_REGISTRY_RATE_LIMITED":     26,
+		"REASON_CODE_WAITS_FOR_SERVICE":         27,
+		"REASON_CODE_CERTIFICATE_DNS":           28,
+		"REASON_CODE_CERTIFICATE_CONNECTION":    29,
+		"REASON_CODE_CERTIFICATE_OTHER_SERVER":  30,
+		"REASON_CODE_CERTIFICATE_RATE_LIMITED":  31,
+		"REASON_CODE_CA_UNREACHABLE":            32,
+		"REASON_CODE_CERTIFICATE_SECRET":        33,
+		"REASON_CODE_CERTIFICATE_FAILED":        34,
+		"REASON_CODE_CA_ACCOUNT_KEY":            35,
+		"REASON_CODE_FILE_SERVER_FAILED":        36,
+		"REASON_CODE_DISK_FULL":                 37,
+		"REASON_CODE_ROLLOUT_AWAITS_SERVICE":    38,
+		"REASON_CODE_ROLLOUT_DEPENDENCY_FAILED": 39,
+		"REASON_CODE_ROLLOUT_UNAVAILABLE":       40,
+		"REASON_CODE_ROLLOUT_REQUESTS_FAILED":   41,
+		"REASON_CODE_HOOK_FAILED":               42,
 	}
 )
 
@@ -1300,7 +1321,14 @@ type RolloutReason struct {
 	// Canary: the percentage of new connections that the new revision receives.
 	Weight uint32 `protobuf:"varint,8,opt,name=weight,proto3" json:"weight,omitempty"`
 	// The name of the user who paused or superseded the rollout.
-	By            string `protobuf:"bytes,9,opt,name=by,proto3" json:"by,omitempty"`
+	By string `protobuf:"bytes,9,opt,name=by,proto3" json:"by,omitempty"`
+	// The service that the rollout waits for, or that has failed. `task` is then a task of this service.
+	Dependency *DependencyReason `protobuf:"bytes,10,opt,name=dependency,proto3" json:"dependency,omitempty"`
+	// The id of `task`.
+	TaskId string `protobuf:"bytes,11,opt,name=task_id,json=taskId,proto3" json:"task_id,omitempty"`
+	// How many tasks are unavailable. `task` is one of them.
+	Unavailable   uint32             `protobuf:"varint,12,opt,name=unavailable,proto3" json:"unavailable,omitempty"`
+	Requests      *RequestComparison `protobuf:"bytes,13,opt,name=requests,proto3" json:"requests,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1396,6 +1424,34 @@ func (x *RolloutReason) GetBy() string {
 		return x.By
 	}
 	return ""
+}
+
+func (x *RolloutReason) GetDependency() *DependencyReason {
+	if x != nil {
+		return x.Dependency
+	}
+	return nil
+}
+
+func (x *RolloutReason) GetTaskId() string {
+	if x != nil {
+		return x.TaskId
+	}
+	return ""
+}
+
+func (x *RolloutReason) GetUnavailable() uint32 {
+	if x != nil {
+		return x.Unavailable
+	}
+	return 0
+}
+
+func (x *RolloutReason) GetRequests() *RequestComparison {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
 }
 
 // The service that a new service waits for.
@@ -1538,7 +1594,7 @@ var File_warren_v1_reason_proto protoreflect.FileDescriptor
 
 const file_warren_v1_reason_proto_rawDesc = "" +
 	"\n" +
-	"\x16warren/v1/reason.proto\x12\twarren.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1awarren/v1/dependency.proto\"\x9b\x05\n" +
+	"\x16warren/v1/reason.proto\x12\twarren.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1awarren/v1/comparison.proto\x1a\x1awarren/v1/dependency.proto\"\x9b\x05\n" +
 	"\x06Reason\x12)\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x15.warren.v1.ReasonCodeR\x04code\x12:\n" +
 	"\tplacement\x18\x02 \x01(\v2\x1a.warren.v1.PlacementReasonH\x00R\tplacement\x12.\n" +
@@ -1606,7 +1662,7 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"down_since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tdownSince\x12\x14\n" +
 	"\x05waits\x18\x03 \x01(\bR\x05waits\x12;\n" +
 	"\vwaits_until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"waitsUntil\"\xb0\x02\n" +
+	"waitsUntil\"\xe2\x03\n" +
 	"\rRolloutReason\x12\x16\n" +
 	"\x06failed\x18\x01 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\x125\n" +
@@ -1616,7 +1672,14 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"\vconsequence\x18\x06 \x01(\x0e2\x1d.warren.v1.RolloutConsequenceR\vconsequence\x12\x1a\n" +
 	"\brevision\x18\a \x01(\x04R\brevision\x12\x16\n" +
 	"\x06weight\x18\b \x01(\rR\x06weight\x12\x0e\n" +
-	"\x02by\x18\t \x01(\tR\x02by\"\x84\x01\n" +
+	"\x02by\x18\t \x01(\tR\x02by\x12;\n" +
+	"\n" +
+	"dependency\x18\n" +
+	" \x01(\v2\x1b.warren.v1.DependencyReasonR\n" +
+	"dependency\x12\x17\n" +
+	"\atask_id\x18\v \x01(\tR\x06taskId\x12 \n" +
+	"\vunavailable\x18\f \x01(\rR\vunavailable\x128\n" +
+	"\brequests\x18\r \x01(\v2\x1c.warren.v1.RequestComparisonR\brequests\"\x84\x01\n" +
 	"\x10DependencyReason\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12<\n" +
 	"\tcondition\x18\x02 \x01(\x0e2\x1e.warren.v1.DependencyConditionR\tcondition\x12\x18\n" +
@@ -1625,8 +1688,7 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\tR\x02ca\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x16\n" +
-	"\x06secret\x18\x04 \x01(\tR\x06secret*\x8c\n" +
-	"\n" +
+	"\x06secret\x18\x04 \x01(\tR\x06secret*\xca\v\n" +
 	"\n" +
 	"ReasonCode\x12\x1b\n" +
 	"\x17REASON_CODE_UNSPECIFIED\x10\x00\x12\x1c\n" +
@@ -1667,7 +1729,12 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"\x1eREASON_CODE_CERTIFICATE_FAILED\x10\"\x12\x1e\n" +
 	"\x1aREASON_CODE_CA_ACCOUNT_KEY\x10#\x12\"\n" +
 	"\x1eREASON_CODE_FILE_SERVER_FAILED\x10$\x12\x19\n" +
-	"\x15REASON_CODE_DISK_FULL\x10%*\xa1\x03\n" +
+	"\x15REASON_CODE_DISK_FULL\x10%\x12&\n" +
+	"\"REASON_CODE_ROLLOUT_AWAITS_SERVICE\x10&\x12)\n" +
+	"%REASON_CODE_ROLLOUT_DEPENDENCY_FAILED\x10'\x12#\n" +
+	"\x1fREASON_CODE_ROLLOUT_UNAVAILABLE\x10(\x12'\n" +
+	"#REASON_CODE_ROLLOUT_REQUESTS_FAILED\x10)\x12\x1b\n" +
+	"\x17REASON_CODE_HOOK_FAILED\x10**\xa1\x03\n" +
 	"\n" +
 	"NodeFilter\x12\x1b\n" +
 	"\x17NODE_FILTER_UNSPECIFIED\x10\x00\x12\x16\n" +
@@ -1725,7 +1792,8 @@ var file_warren_v1_reason_proto_goTypes = []any{
 	(*CertificateReason)(nil),     // 15: warren.v1.CertificateReason
 	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
 	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
-	(DependencyCondition)(0),      // 18: warren.v1.DependencyCondition
+	(*RequestComparison)(nil),     // 18: warren.v1.RequestComparison
+	(DependencyCondition)(0),      // 19: warren.v1.DependencyCondition
 }
 var file_warren_v1_reason_proto_depIdxs = []int32{
 	0,  // 0: warren.v1.Reason.code:type_name -> warren.v1.ReasonCode
@@ -1747,12 +1815,14 @@ var file_warren_v1_reason_proto_depIdxs = []int32{
 	16, // 16: warren.v1.NodeReason.waits_until:type_name -> google.protobuf.Timestamp
 	17, // 17: warren.v1.RolloutReason.deadline:type_name -> google.protobuf.Duration
 	2,  // 18: warren.v1.RolloutReason.consequence:type_name -> warren.v1.RolloutConsequence
-	18, // 19: warren.v1.DependencyReason.condition:type_name -> warren.v1.DependencyCondition
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	14, // 19: warren.v1.RolloutReason.dependency:type_name -> warren.v1.DependencyReason
+	18, // 20: warren.v1.RolloutReason.requests:type_name -> warren.v1.RequestComparison
+	19, // 21: warren.v1.DependencyReason.condition:type_name -> warren.v1.DependencyCondition
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_reason_proto_init() }
@@ -1760,6 +1830,7 @@ func file_warren_v1_reason_proto_init() {
 	if File_warren_v1_reason_proto != nil {
 		return
 	}
+	file_warren_v1_comparison_proto_init()
 	file_warren_v1_dependency_proto_init()
 	file_warren_v1_reason_proto_msgTypes[0].OneofWrappers = []any{
 		(*Reason_Placement)(nil),

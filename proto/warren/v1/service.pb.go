@@ -533,9 +533,17 @@ type Service struct {
 	// Tasks see the addresses of clients outside the cluster, unless a port says otherwise. Managers
 	// of earlier versions did not set this in new services, and the programs in those may accept only
 	// the nodes' addresses.
-	KeepsClients  bool `protobuf:"varint,20,opt,name=keeps_clients,json=keepsClients,proto3" json:"keeps_clients,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	KeepsClients bool `protobuf:"varint,20,opt,name=keeps_clients,json=keepsClients,proto3" json:"keeps_clients,omitempty"`
+	// The latest revisions whose programs have succeeded, if another service waits for this service to
+	// complete. They do not run again. Only the rollout loop writes it.
+	SucceededRevisions []uint64 `protobuf:"varint,21,rep,packed,name=succeeded_revisions,json=succeededRevisions,proto3" json:"succeeded_revisions,omitempty"`
+	// Web requests decide about rollouts, unless the update policy says otherwise. Managers of earlier
+	// versions did not set this in new services.
+	ChecksRequests bool `protobuf:"varint,22,opt,name=checks_requests,json=checksRequests,proto3" json:"checks_requests,omitempty"`
+	// What the web requests say about the latest rollout.
+	RequestComparison *RequestComparison `protobuf:"bytes,23,opt,name=request_comparison,json=requestComparison,proto3" json:"request_comparison,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
@@ -706,6 +714,27 @@ func (x *Service) GetKeepsClients() bool {
 		return x.KeepsClients
 	}
 	return false
+}
+
+func (x *Service) GetSucceededRevisions() []uint64 {
+	if x != nil {
+		return x.SucceededRevisions
+	}
+	return nil
+}
+
+func (x *Service) GetChecksRequests() bool {
+	if x != nil {
+		return x.ChecksRequests
+	}
+	return false
+}
+
+func (x *Service) GetRequestComparison() *RequestComparison {
+	if x != nil {
+		return x.RequestComparison
+	}
+	return nil
 }
 
 // The automatic updates of a service's image.
@@ -1009,7 +1038,7 @@ type Rollout struct {
 	Failed uint32 `protobuf:"varint,7,opt,name=failed,proto3" json:"failed,omitempty"`
 	// When the progress deadline started: when a task last became good (see UpdatePolicy.monitor), or
 	// when the rollout was started or resumed. Empty while the rollout waits because the nodes of all
-	// its slots are down or accept no tasks.
+	// its slots are down or accept no tasks, or because too many tasks are unavailable.
 	AdvancedAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=advanced_at,json=advancedAt,proto3" json:"advanced_at,omitempty"`
 	// The rollout returns to an earlier revision.
 	Rollback bool `protobuf:"varint,9,opt,name=rollback,proto3" json:"rollback,omitempty"`
@@ -1031,7 +1060,10 @@ type Rollout struct {
 	Reason *Reason `protobuf:"bytes,16,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Canary and blue-green: since when new tasks are missing again, after all of them had been good.
 	// The progress deadline then starts at this time.
-	MissingSince  *timestamppb.Timestamp `protobuf:"bytes,17,opt,name=missing_since,json=missingSince,proto3" json:"missing_since,omitempty"`
+	MissingSince *timestamppb.Timestamp `protobuf:"bytes,17,opt,name=missing_since,json=missingSince,proto3" json:"missing_since,omitempty"`
+	// The services that must meet their conditions in depends_on before the first task is replaced.
+	// Empty once they have done so.
+	Awaited       []*AwaitedService `protobuf:"bytes,18,rep,name=awaited,proto3" json:"awaited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1185,6 +1217,67 @@ func (x *Rollout) GetMissingSince() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Rollout) GetAwaited() []*AwaitedService {
+	if x != nil {
+		return x.Awaited
+	}
+	return nil
+}
+
+// A service for which a rollout waits.
+type AwaitedService struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// The new revision of this service. If the service is rolled back from it, the rollout fails.
+	Revision      uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitedService) Reset() {
+	*x = AwaitedService{}
+	mi := &file_warren_v1_service_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitedService) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitedService) ProtoMessage() {}
+
+func (x *AwaitedService) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_service_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitedService.ProtoReflect.Descriptor instead.
+func (*AwaitedService) Descriptor() ([]byte, []int) {
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *AwaitedService) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *AwaitedService) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 // What users have requested for the rollouts of a service.
 type RolloutOrders struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1195,14 +1288,16 @@ type RolloutOrders struct {
 	// Grows each time a rollout is promoted.
 	Promotes uint64 `protobuf:"varint,3,opt,name=promotes,proto3" json:"promotes,omitempty"`
 	// The name of the user who made the last request.
-	By            string `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
+	By string `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
+	// What the rollout to the current revision does not wait for. The next revision clears it.
+	Overrides     *RolloutOverrides `protobuf:"bytes,5,opt,name=overrides,proto3" json:"overrides,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RolloutOrders) Reset() {
 	*x = RolloutOrders{}
-	mi := &file_warren_v1_service_proto_msgTypes[6]
+	mi := &file_warren_v1_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1214,7 +1309,7 @@ func (x *RolloutOrders) String() string {
 func (*RolloutOrders) ProtoMessage() {}
 
 func (x *RolloutOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[6]
+	mi := &file_warren_v1_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1227,7 +1322,7 @@ func (x *RolloutOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutOrders.ProtoReflect.Descriptor instead.
 func (*RolloutOrders) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RolloutOrders) GetPaused() bool {
@@ -1258,6 +1353,68 @@ func (x *RolloutOrders) GetBy() string {
 	return ""
 }
 
+func (x *RolloutOrders) GetOverrides() *RolloutOverrides {
+	if x != nil {
+		return x.Overrides
+	}
+	return nil
+}
+
+// What one rollout does not wait for.
+type RolloutOverrides struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The services in depends_on.
+	Dependencies bool `protobuf:"varint,1,opt,name=dependencies,proto3" json:"dependencies,omitempty"`
+	// With order stop-first: tasks that are already unavailable, such as those of a node that is down.
+	Unavailable   bool `protobuf:"varint,2,opt,name=unavailable,proto3" json:"unavailable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RolloutOverrides) Reset() {
+	*x = RolloutOverrides{}
+	mi := &file_warren_v1_service_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RolloutOverrides) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RolloutOverrides) ProtoMessage() {}
+
+func (x *RolloutOverrides) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_service_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RolloutOverrides.ProtoReflect.Descriptor instead.
+func (*RolloutOverrides) Descriptor() ([]byte, []int) {
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RolloutOverrides) GetDependencies() bool {
+	if x != nil {
+		return x.Dependencies
+	}
+	return false
+}
+
+func (x *RolloutOverrides) GetUnavailable() bool {
+	if x != nil {
+		return x.Unavailable
+	}
+	return false
+}
+
 // Where a service can be reached.
 type ServiceEndpoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1274,7 +1431,7 @@ type ServiceEndpoint struct {
 
 func (x *ServiceEndpoint) Reset() {
 	*x = ServiceEndpoint{}
-	mi := &file_warren_v1_service_proto_msgTypes[7]
+	mi := &file_warren_v1_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1286,7 +1443,7 @@ func (x *ServiceEndpoint) String() string {
 func (*ServiceEndpoint) ProtoMessage() {}
 
 func (x *ServiceEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[7]
+	mi := &file_warren_v1_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1299,7 +1456,7 @@ func (x *ServiceEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceEndpoint.ProtoReflect.Descriptor instead.
 func (*ServiceEndpoint) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ServiceEndpoint) GetVip() string {
@@ -1343,7 +1500,7 @@ type PublishedPort struct {
 
 func (x *PublishedPort) Reset() {
 	*x = PublishedPort{}
-	mi := &file_warren_v1_service_proto_msgTypes[8]
+	mi := &file_warren_v1_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1355,7 +1512,7 @@ func (x *PublishedPort) String() string {
 func (*PublishedPort) ProtoMessage() {}
 
 func (x *PublishedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[8]
+	mi := &file_warren_v1_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1368,7 +1525,7 @@ func (x *PublishedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedPort.ProtoReflect.Descriptor instead.
 func (*PublishedPort) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PublishedPort) GetProtocol() Protocol {
@@ -1442,7 +1599,8 @@ type ServiceSpec struct {
 	// What happens to tasks whose node is down. A change replaces no task.
 	NodeLoss *NodeLossPolicy `protobuf:"bytes,11,opt,name=node_loss,json=nodeLoss,proto3" json:"node_loss,omitempty"`
 	// The tasks of a new service start only when the other services meet these conditions. A
-	// condition counts as met from then on, even if the other service fails later.
+	// condition counts as met from then on, even if the other service fails later. A rollout waits for
+	// the new revisions of those services that have changed, too, and for all that must complete.
 	DependsOn []*Dependency `protobuf:"bytes,12,rep,name=depends_on,json=dependsOn,proto3" json:"depends_on,omitempty"`
 	// Only for jobs.
 	Job *JobPolicy `protobuf:"bytes,15,opt,name=job,proto3" json:"job,omitempty"`
@@ -1459,7 +1617,7 @@ type ServiceSpec struct {
 
 func (x *ServiceSpec) Reset() {
 	*x = ServiceSpec{}
-	mi := &file_warren_v1_service_proto_msgTypes[9]
+	mi := &file_warren_v1_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1471,7 +1629,7 @@ func (x *ServiceSpec) String() string {
 func (*ServiceSpec) ProtoMessage() {}
 
 func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[9]
+	mi := &file_warren_v1_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1484,7 +1642,7 @@ func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSpec.ProtoReflect.Descriptor instead.
 func (*ServiceSpec) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ServiceSpec) GetName() string {
@@ -1662,14 +1820,17 @@ type AutoUpdate struct {
 	Level AutoUpdateLevel        `protobuf:"varint,1,opt,name=level,proto3,enum=warren.v1.AutoUpdateLevel" json:"level,omitempty"`
 	// When updates may start: a cron expression in UTC that matches these minutes, such as
 	// `* 2-4 * * *` for 2:00 to 4:59. Empty: at any time.
-	Window        string `protobuf:"bytes,2,opt,name=window,proto3" json:"window,omitempty"`
+	Window string `protobuf:"bytes,2,opt,name=window,proto3" json:"window,omitempty"`
+	// How long an image must be known before it is installed, counted from when the cluster first saw
+	// its digest. Default: 0 s.
+	MinAge        *durationpb.Duration `protobuf:"bytes,3,opt,name=min_age,json=minAge,proto3" json:"min_age,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AutoUpdate) Reset() {
 	*x = AutoUpdate{}
-	mi := &file_warren_v1_service_proto_msgTypes[10]
+	mi := &file_warren_v1_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1681,7 +1842,7 @@ func (x *AutoUpdate) String() string {
 func (*AutoUpdate) ProtoMessage() {}
 
 func (x *AutoUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[10]
+	mi := &file_warren_v1_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1694,7 +1855,7 @@ func (x *AutoUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AutoUpdate.ProtoReflect.Descriptor instead.
 func (*AutoUpdate) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AutoUpdate) GetLevel() AutoUpdateLevel {
@@ -1711,6 +1872,13 @@ func (x *AutoUpdate) GetWindow() string {
 	return ""
 }
 
+func (x *AutoUpdate) GetMinAge() *durationpb.Duration {
+	if x != nil {
+		return x.MinAge
+	}
+	return nil
+}
+
 // What happens to the tasks of a service when their node is down.
 type NodeLossPolicy struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1723,7 +1891,7 @@ type NodeLossPolicy struct {
 
 func (x *NodeLossPolicy) Reset() {
 	*x = NodeLossPolicy{}
-	mi := &file_warren_v1_service_proto_msgTypes[11]
+	mi := &file_warren_v1_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1735,7 +1903,7 @@ func (x *NodeLossPolicy) String() string {
 func (*NodeLossPolicy) ProtoMessage() {}
 
 func (x *NodeLossPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[11]
+	mi := &file_warren_v1_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1748,7 +1916,7 @@ func (x *NodeLossPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLossPolicy.ProtoReflect.Descriptor instead.
 func (*NodeLossPolicy) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *NodeLossPolicy) GetAction() NodeLossAction {
@@ -1779,7 +1947,7 @@ type NetworkAttachment struct {
 
 func (x *NetworkAttachment) Reset() {
 	*x = NetworkAttachment{}
-	mi := &file_warren_v1_service_proto_msgTypes[12]
+	mi := &file_warren_v1_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1791,7 +1959,7 @@ func (x *NetworkAttachment) String() string {
 func (*NetworkAttachment) ProtoMessage() {}
 
 func (x *NetworkAttachment) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[12]
+	mi := &file_warren_v1_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1804,7 +1972,7 @@ func (x *NetworkAttachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkAttachment.ProtoReflect.Descriptor instead.
 func (*NetworkAttachment) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *NetworkAttachment) GetNetwork() string {
@@ -1833,7 +2001,7 @@ type EndpointSpec struct {
 
 func (x *EndpointSpec) Reset() {
 	*x = EndpointSpec{}
-	mi := &file_warren_v1_service_proto_msgTypes[13]
+	mi := &file_warren_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1845,7 +2013,7 @@ func (x *EndpointSpec) String() string {
 func (*EndpointSpec) ProtoMessage() {}
 
 func (x *EndpointSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[13]
+	mi := &file_warren_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1858,7 +2026,7 @@ func (x *EndpointSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointSpec.ProtoReflect.Descriptor instead.
 func (*EndpointSpec) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *EndpointSpec) GetMode() EndpointMode {
@@ -1885,7 +2053,7 @@ type ReplicatedMode struct {
 
 func (x *ReplicatedMode) Reset() {
 	*x = ReplicatedMode{}
-	mi := &file_warren_v1_service_proto_msgTypes[14]
+	mi := &file_warren_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1897,7 +2065,7 @@ func (x *ReplicatedMode) String() string {
 func (*ReplicatedMode) ProtoMessage() {}
 
 func (x *ReplicatedMode) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[14]
+	mi := &file_warren_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1910,7 +2078,7 @@ func (x *ReplicatedMode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicatedMode.ProtoReflect.Descriptor instead.
 func (*ReplicatedMode) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReplicatedMode) GetReplicas() uint32 {
@@ -1929,7 +2097,7 @@ type GlobalMode struct {
 
 func (x *GlobalMode) Reset() {
 	*x = GlobalMode{}
-	mi := &file_warren_v1_service_proto_msgTypes[15]
+	mi := &file_warren_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1941,7 +2109,7 @@ func (x *GlobalMode) String() string {
 func (*GlobalMode) ProtoMessage() {}
 
 func (x *GlobalMode) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[15]
+	mi := &file_warren_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1954,7 +2122,7 @@ func (x *GlobalMode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalMode.ProtoReflect.Descriptor instead.
 func (*GlobalMode) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 // Which nodes may run the tasks of a service, and which are preferred.
@@ -1983,7 +2151,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_warren_v1_service_proto_msgTypes[16]
+	mi := &file_warren_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1995,7 +2163,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[16]
+	mi := &file_warren_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2008,7 +2176,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Placement) GetConstraints() []string {
@@ -2077,14 +2245,16 @@ type UpdatePolicy struct {
 	Keep *durationpb.Duration `protobuf:"bytes,11,opt,name=keep,proto3" json:"keep,omitempty"`
 	// Blue-green: switch only when a user promotes the rollout. Default: switch as soon as every new
 	// task is good.
-	Manual        bool `protobuf:"varint,12,opt,name=manual,proto3" json:"manual,omitempty"`
+	Manual bool `protobuf:"varint,12,opt,name=manual,proto3" json:"manual,omitempty"`
+	// Whether the requests of the service's routes decide about an update. Rollbacks ignore it.
+	RequestCheck  RequestCheck `protobuf:"varint,13,opt,name=request_check,json=requestCheck,proto3,enum=warren.v1.RequestCheck" json:"request_check,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdatePolicy) Reset() {
 	*x = UpdatePolicy{}
-	mi := &file_warren_v1_service_proto_msgTypes[17]
+	mi := &file_warren_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2096,7 +2266,7 @@ func (x *UpdatePolicy) String() string {
 func (*UpdatePolicy) ProtoMessage() {}
 
 func (x *UpdatePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[17]
+	mi := &file_warren_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2109,7 +2279,7 @@ func (x *UpdatePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePolicy.ProtoReflect.Descriptor instead.
 func (*UpdatePolicy) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UpdatePolicy) GetParallelism() uint32 {
@@ -2196,6 +2366,13 @@ func (x *UpdatePolicy) GetManual() bool {
 	return false
 }
 
+func (x *UpdatePolicy) GetRequestCheck() RequestCheck {
+	if x != nil {
+		return x.RequestCheck
+	}
+	return RequestCheck_REQUEST_CHECK_UNSPECIFIED
+}
+
 // One step of a canary rollout.
 type CanaryStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2210,7 +2387,7 @@ type CanaryStep struct {
 
 func (x *CanaryStep) Reset() {
 	*x = CanaryStep{}
-	mi := &file_warren_v1_service_proto_msgTypes[18]
+	mi := &file_warren_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2222,7 +2399,7 @@ func (x *CanaryStep) String() string {
 func (*CanaryStep) ProtoMessage() {}
 
 func (x *CanaryStep) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[18]
+	mi := &file_warren_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2235,7 +2412,7 @@ func (x *CanaryStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CanaryStep.ProtoReflect.Descriptor instead.
 func (*CanaryStep) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CanaryStep) GetWeight() uint32 {
@@ -2284,7 +2461,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_warren_v1_service_proto_msgTypes[19]
+	mi := &file_warren_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2296,7 +2473,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[19]
+	mi := &file_warren_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2309,7 +2486,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Revision) GetMeta() *Meta {
@@ -2405,7 +2582,7 @@ type RolloutOutcome struct {
 
 func (x *RolloutOutcome) Reset() {
 	*x = RolloutOutcome{}
-	mi := &file_warren_v1_service_proto_msgTypes[20]
+	mi := &file_warren_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2417,7 +2594,7 @@ func (x *RolloutOutcome) String() string {
 func (*RolloutOutcome) ProtoMessage() {}
 
 func (x *RolloutOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[20]
+	mi := &file_warren_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2430,7 +2607,7 @@ func (x *RolloutOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutOutcome.ProtoReflect.Descriptor instead.
 func (*RolloutOutcome) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RolloutOutcome) GetState() RolloutState {
@@ -2495,14 +2672,17 @@ type ServiceProgress struct {
 	StuckReason *Reason `protobuf:"bytes,13,opt,name=stuck_reason,json=stuckReason,proto3" json:"stuck_reason,omitempty"`
 	// The service counts as stuck from this time on. The time can be in the future, for example if a
 	// program may still open its port until then.
-	StuckAt       *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=stuck_at,json=stuckAt,proto3" json:"stuck_at,omitempty"`
+	StuckAt *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=stuck_at,json=stuckAt,proto3" json:"stuck_at,omitempty"`
+	// The programs are meant to end: the service is no job, but its restart policy lets them end, and
+	// another service waits for it to complete. It has converged when they have succeeded.
+	RunsToEnd     bool `protobuf:"varint,15,opt,name=runs_to_end,json=runsToEnd,proto3" json:"runs_to_end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServiceProgress) Reset() {
 	*x = ServiceProgress{}
-	mi := &file_warren_v1_service_proto_msgTypes[21]
+	mi := &file_warren_v1_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2514,7 +2694,7 @@ func (x *ServiceProgress) String() string {
 func (*ServiceProgress) ProtoMessage() {}
 
 func (x *ServiceProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[21]
+	mi := &file_warren_v1_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2527,7 +2707,7 @@ func (x *ServiceProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceProgress.ProtoReflect.Descriptor instead.
 func (*ServiceProgress) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ServiceProgress) GetDesired() uint32 {
@@ -2628,6 +2808,13 @@ func (x *ServiceProgress) GetStuckAt() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *ServiceProgress) GetRunsToEnd() bool {
+	if x != nil {
+		return x.RunsToEnd
+	}
+	return false
+}
+
 // The newest task of a slot.
 type SlotProgress struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -2645,7 +2832,7 @@ type SlotProgress struct {
 
 func (x *SlotProgress) Reset() {
 	*x = SlotProgress{}
-	mi := &file_warren_v1_service_proto_msgTypes[22]
+	mi := &file_warren_v1_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2657,7 +2844,7 @@ func (x *SlotProgress) String() string {
 func (*SlotProgress) ProtoMessage() {}
 
 func (x *SlotProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[22]
+	mi := &file_warren_v1_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2670,7 +2857,7 @@ func (x *SlotProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotProgress.ProtoReflect.Descriptor instead.
 func (*SlotProgress) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{22}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SlotProgress) GetSlot() uint32 {
@@ -2736,7 +2923,7 @@ type ServiceEntry struct {
 
 func (x *ServiceEntry) Reset() {
 	*x = ServiceEntry{}
-	mi := &file_warren_v1_service_proto_msgTypes[23]
+	mi := &file_warren_v1_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2748,7 +2935,7 @@ func (x *ServiceEntry) String() string {
 func (*ServiceEntry) ProtoMessage() {}
 
 func (x *ServiceEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[23]
+	mi := &file_warren_v1_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2761,7 +2948,7 @@ func (x *ServiceEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceEntry.ProtoReflect.Descriptor instead.
 func (*ServiceEntry) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{23}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ServiceEntry) GetService() *Service {
@@ -2794,7 +2981,7 @@ type CreateServiceRequest struct {
 
 func (x *CreateServiceRequest) Reset() {
 	*x = CreateServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[24]
+	mi := &file_warren_v1_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2806,7 +2993,7 @@ func (x *CreateServiceRequest) String() string {
 func (*CreateServiceRequest) ProtoMessage() {}
 
 func (x *CreateServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[24]
+	mi := &file_warren_v1_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2819,7 +3006,7 @@ func (x *CreateServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateServiceRequest.ProtoReflect.Descriptor instead.
 func (*CreateServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{24}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CreateServiceRequest) GetSpec() *ServiceSpec {
@@ -2841,7 +3028,7 @@ type CreateServiceResponse struct {
 
 func (x *CreateServiceResponse) Reset() {
 	*x = CreateServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[25]
+	mi := &file_warren_v1_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2853,7 +3040,7 @@ func (x *CreateServiceResponse) String() string {
 func (*CreateServiceResponse) ProtoMessage() {}
 
 func (x *CreateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[25]
+	mi := &file_warren_v1_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2866,7 +3053,7 @@ func (x *CreateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateServiceResponse.ProtoReflect.Descriptor instead.
 func (*CreateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{25}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CreateServiceResponse) GetService() *Service {
@@ -2895,7 +3082,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[26]
+	mi := &file_warren_v1_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2907,7 +3094,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[26]
+	mi := &file_warren_v1_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2920,7 +3107,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{26}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListServicesRequest) GetPageSize() uint32 {
@@ -2948,7 +3135,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[27]
+	mi := &file_warren_v1_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2960,7 +3147,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[27]
+	mi := &file_warren_v1_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2973,7 +3160,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{27}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceEntry {
@@ -3000,7 +3187,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[28]
+	mi := &file_warren_v1_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3012,7 +3199,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[28]
+	mi := &file_warren_v1_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3025,7 +3212,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{28}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *GetServiceRequest) GetRef() string {
@@ -3044,7 +3231,7 @@ type GetServiceResponse struct {
 
 func (x *GetServiceResponse) Reset() {
 	*x = GetServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[29]
+	mi := &file_warren_v1_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3056,7 +3243,7 @@ func (x *GetServiceResponse) String() string {
 func (*GetServiceResponse) ProtoMessage() {}
 
 func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[29]
+	mi := &file_warren_v1_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3069,7 +3256,7 @@ func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceResponse.ProtoReflect.Descriptor instead.
 func (*GetServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{29}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetServiceResponse) GetEntry() *ServiceEntry {
@@ -3090,13 +3277,16 @@ type UpdateServiceRequest struct {
 	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// Set Service.template_kept even if the update changes nothing.
 	RecordUnchanged bool `protobuf:"varint,5,opt,name=record_unchanged,json=recordUnchanged,proto3" json:"record_unchanged,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// What the rollout of this update does not wait for. If the update creates no revision, this applies
+	// to the rollout that is in progress.
+	Overrides     *RolloutOverrides `protobuf:"bytes,6,opt,name=overrides,proto3" json:"overrides,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateServiceRequest) Reset() {
 	*x = UpdateServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[30]
+	mi := &file_warren_v1_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3108,7 +3298,7 @@ func (x *UpdateServiceRequest) String() string {
 func (*UpdateServiceRequest) ProtoMessage() {}
 
 func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[30]
+	mi := &file_warren_v1_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3121,7 +3311,7 @@ func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{30}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *UpdateServiceRequest) GetRef() string {
@@ -3159,6 +3349,13 @@ func (x *UpdateServiceRequest) GetRecordUnchanged() bool {
 	return false
 }
 
+func (x *UpdateServiceRequest) GetOverrides() *RolloutOverrides {
+	if x != nil {
+		return x.Overrides
+	}
+	return nil
+}
+
 type UpdateServiceResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Service *Service               `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -3172,7 +3369,7 @@ type UpdateServiceResponse struct {
 
 func (x *UpdateServiceResponse) Reset() {
 	*x = UpdateServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[31]
+	mi := &file_warren_v1_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3184,7 +3381,7 @@ func (x *UpdateServiceResponse) String() string {
 func (*UpdateServiceResponse) ProtoMessage() {}
 
 func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[31]
+	mi := &file_warren_v1_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3197,7 +3394,7 @@ func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{31}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UpdateServiceResponse) GetService() *Service {
@@ -3236,7 +3433,7 @@ type ServicePlan struct {
 
 func (x *ServicePlan) Reset() {
 	*x = ServicePlan{}
-	mi := &file_warren_v1_service_proto_msgTypes[32]
+	mi := &file_warren_v1_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3248,7 +3445,7 @@ func (x *ServicePlan) String() string {
 func (*ServicePlan) ProtoMessage() {}
 
 func (x *ServicePlan) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[32]
+	mi := &file_warren_v1_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3261,7 +3458,7 @@ func (x *ServicePlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePlan.ProtoReflect.Descriptor instead.
 func (*ServicePlan) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{32}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ServicePlan) GetVersion() uint64 {
@@ -3309,7 +3506,7 @@ type PlannedTask struct {
 
 func (x *PlannedTask) Reset() {
 	*x = PlannedTask{}
-	mi := &file_warren_v1_service_proto_msgTypes[33]
+	mi := &file_warren_v1_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3321,7 +3518,7 @@ func (x *PlannedTask) String() string {
 func (*PlannedTask) ProtoMessage() {}
 
 func (x *PlannedTask) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[33]
+	mi := &file_warren_v1_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3334,7 +3531,7 @@ func (x *PlannedTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedTask.ProtoReflect.Descriptor instead.
 func (*PlannedTask) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{33}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PlannedTask) GetSlot() uint32 {
@@ -3407,7 +3604,7 @@ type RollBackServiceRequest struct {
 
 func (x *RollBackServiceRequest) Reset() {
 	*x = RollBackServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[34]
+	mi := &file_warren_v1_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3419,7 +3616,7 @@ func (x *RollBackServiceRequest) String() string {
 func (*RollBackServiceRequest) ProtoMessage() {}
 
 func (x *RollBackServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[34]
+	mi := &file_warren_v1_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3432,7 +3629,7 @@ func (x *RollBackServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollBackServiceRequest.ProtoReflect.Descriptor instead.
 func (*RollBackServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{34}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RollBackServiceRequest) GetRef() string {
@@ -3465,7 +3662,7 @@ type RollBackServiceResponse struct {
 
 func (x *RollBackServiceResponse) Reset() {
 	*x = RollBackServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[35]
+	mi := &file_warren_v1_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3477,7 +3674,7 @@ func (x *RollBackServiceResponse) String() string {
 func (*RollBackServiceResponse) ProtoMessage() {}
 
 func (x *RollBackServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[35]
+	mi := &file_warren_v1_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3490,7 +3687,7 @@ func (x *RollBackServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollBackServiceResponse.ProtoReflect.Descriptor instead.
 func (*RollBackServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{35}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RollBackServiceResponse) GetService() *Service {
@@ -3509,7 +3706,7 @@ type ListRevisionsRequest struct {
 
 func (x *ListRevisionsRequest) Reset() {
 	*x = ListRevisionsRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[36]
+	mi := &file_warren_v1_service_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3521,7 +3718,7 @@ func (x *ListRevisionsRequest) String() string {
 func (*ListRevisionsRequest) ProtoMessage() {}
 
 func (x *ListRevisionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[36]
+	mi := &file_warren_v1_service_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3534,7 +3731,7 @@ func (x *ListRevisionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevisionsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevisionsRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{36}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListRevisionsRequest) GetRef() string {
@@ -3553,7 +3750,7 @@ type ListRevisionsResponse struct {
 
 func (x *ListRevisionsResponse) Reset() {
 	*x = ListRevisionsResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[37]
+	mi := &file_warren_v1_service_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3565,7 +3762,7 @@ func (x *ListRevisionsResponse) String() string {
 func (*ListRevisionsResponse) ProtoMessage() {}
 
 func (x *ListRevisionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[37]
+	mi := &file_warren_v1_service_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3578,7 +3775,7 @@ func (x *ListRevisionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevisionsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevisionsResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{37}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListRevisionsResponse) GetRevisions() []*RevisionEntry {
@@ -3602,7 +3799,7 @@ type RevisionEntry struct {
 
 func (x *RevisionEntry) Reset() {
 	*x = RevisionEntry{}
-	mi := &file_warren_v1_service_proto_msgTypes[38]
+	mi := &file_warren_v1_service_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3614,7 +3811,7 @@ func (x *RevisionEntry) String() string {
 func (*RevisionEntry) ProtoMessage() {}
 
 func (x *RevisionEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[38]
+	mi := &file_warren_v1_service_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3627,7 +3824,7 @@ func (x *RevisionEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevisionEntry.ProtoReflect.Descriptor instead.
 func (*RevisionEntry) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{38}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RevisionEntry) GetRevision() *Revision {
@@ -3660,7 +3857,7 @@ type PauseRolloutRequest struct {
 
 func (x *PauseRolloutRequest) Reset() {
 	*x = PauseRolloutRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[39]
+	mi := &file_warren_v1_service_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3672,7 +3869,7 @@ func (x *PauseRolloutRequest) String() string {
 func (*PauseRolloutRequest) ProtoMessage() {}
 
 func (x *PauseRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[39]
+	mi := &file_warren_v1_service_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3685,7 +3882,7 @@ func (x *PauseRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRolloutRequest.ProtoReflect.Descriptor instead.
 func (*PauseRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{39}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PauseRolloutRequest) GetRef() string {
@@ -3704,7 +3901,7 @@ type PauseRolloutResponse struct {
 
 func (x *PauseRolloutResponse) Reset() {
 	*x = PauseRolloutResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[40]
+	mi := &file_warren_v1_service_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3716,7 +3913,7 @@ func (x *PauseRolloutResponse) String() string {
 func (*PauseRolloutResponse) ProtoMessage() {}
 
 func (x *PauseRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[40]
+	mi := &file_warren_v1_service_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3729,7 +3926,7 @@ func (x *PauseRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRolloutResponse.ProtoReflect.Descriptor instead.
 func (*PauseRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{40}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PauseRolloutResponse) GetService() *Service {
@@ -3748,7 +3945,7 @@ type ResumeRolloutRequest struct {
 
 func (x *ResumeRolloutRequest) Reset() {
 	*x = ResumeRolloutRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[41]
+	mi := &file_warren_v1_service_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3760,7 +3957,7 @@ func (x *ResumeRolloutRequest) String() string {
 func (*ResumeRolloutRequest) ProtoMessage() {}
 
 func (x *ResumeRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[41]
+	mi := &file_warren_v1_service_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3773,7 +3970,7 @@ func (x *ResumeRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ResumeRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{41}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ResumeRolloutRequest) GetRef() string {
@@ -3792,7 +3989,7 @@ type ResumeRolloutResponse struct {
 
 func (x *ResumeRolloutResponse) Reset() {
 	*x = ResumeRolloutResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[42]
+	mi := &file_warren_v1_service_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3804,7 +4001,7 @@ func (x *ResumeRolloutResponse) String() string {
 func (*ResumeRolloutResponse) ProtoMessage() {}
 
 func (x *ResumeRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[42]
+	mi := &file_warren_v1_service_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3817,7 +4014,7 @@ func (x *ResumeRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeRolloutResponse.ProtoReflect.Descriptor instead.
 func (*ResumeRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{42}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ResumeRolloutResponse) GetService() *Service {
@@ -3836,7 +4033,7 @@ type PromoteRolloutRequest struct {
 
 func (x *PromoteRolloutRequest) Reset() {
 	*x = PromoteRolloutRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[43]
+	mi := &file_warren_v1_service_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3848,7 +4045,7 @@ func (x *PromoteRolloutRequest) String() string {
 func (*PromoteRolloutRequest) ProtoMessage() {}
 
 func (x *PromoteRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[43]
+	mi := &file_warren_v1_service_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3861,7 +4058,7 @@ func (x *PromoteRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteRolloutRequest.ProtoReflect.Descriptor instead.
 func (*PromoteRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{43}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PromoteRolloutRequest) GetRef() string {
@@ -3880,7 +4077,7 @@ type PromoteRolloutResponse struct {
 
 func (x *PromoteRolloutResponse) Reset() {
 	*x = PromoteRolloutResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[44]
+	mi := &file_warren_v1_service_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3892,7 +4089,7 @@ func (x *PromoteRolloutResponse) String() string {
 func (*PromoteRolloutResponse) ProtoMessage() {}
 
 func (x *PromoteRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[44]
+	mi := &file_warren_v1_service_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3905,7 +4102,7 @@ func (x *PromoteRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteRolloutResponse.ProtoReflect.Descriptor instead.
 func (*PromoteRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{44}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PromoteRolloutResponse) GetService() *Service {
@@ -3924,7 +4121,7 @@ type RebalanceServiceRequest struct {
 
 func (x *RebalanceServiceRequest) Reset() {
 	*x = RebalanceServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[45]
+	mi := &file_warren_v1_service_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3936,7 +4133,7 @@ func (x *RebalanceServiceRequest) String() string {
 func (*RebalanceServiceRequest) ProtoMessage() {}
 
 func (x *RebalanceServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[45]
+	mi := &file_warren_v1_service_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3949,7 +4146,7 @@ func (x *RebalanceServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceServiceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{45}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RebalanceServiceRequest) GetRef() string {
@@ -3970,7 +4167,7 @@ type RebalanceServiceResponse struct {
 
 func (x *RebalanceServiceResponse) Reset() {
 	*x = RebalanceServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[46]
+	mi := &file_warren_v1_service_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3982,7 +4179,7 @@ func (x *RebalanceServiceResponse) String() string {
 func (*RebalanceServiceResponse) ProtoMessage() {}
 
 func (x *RebalanceServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[46]
+	mi := &file_warren_v1_service_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3995,7 +4192,7 @@ func (x *RebalanceServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceServiceResponse.ProtoReflect.Descriptor instead.
 func (*RebalanceServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{46}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RebalanceServiceResponse) GetService() *Service {
@@ -4023,7 +4220,7 @@ type RerunJobRequest struct {
 
 func (x *RerunJobRequest) Reset() {
 	*x = RerunJobRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[47]
+	mi := &file_warren_v1_service_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4035,7 +4232,7 @@ func (x *RerunJobRequest) String() string {
 func (*RerunJobRequest) ProtoMessage() {}
 
 func (x *RerunJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[47]
+	mi := &file_warren_v1_service_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4048,7 +4245,7 @@ func (x *RerunJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RerunJobRequest.ProtoReflect.Descriptor instead.
 func (*RerunJobRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{47}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RerunJobRequest) GetRef() string {
@@ -4074,7 +4271,7 @@ type RerunJobResponse struct {
 
 func (x *RerunJobResponse) Reset() {
 	*x = RerunJobResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[48]
+	mi := &file_warren_v1_service_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4086,7 +4283,7 @@ func (x *RerunJobResponse) String() string {
 func (*RerunJobResponse) ProtoMessage() {}
 
 func (x *RerunJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[48]
+	mi := &file_warren_v1_service_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4099,7 +4296,7 @@ func (x *RerunJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RerunJobResponse.ProtoReflect.Descriptor instead.
 func (*RerunJobResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{48}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RerunJobResponse) GetService() *Service {
@@ -4118,7 +4315,7 @@ type StopJobRequest struct {
 
 func (x *StopJobRequest) Reset() {
 	*x = StopJobRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[49]
+	mi := &file_warren_v1_service_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4130,7 +4327,7 @@ func (x *StopJobRequest) String() string {
 func (*StopJobRequest) ProtoMessage() {}
 
 func (x *StopJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[49]
+	mi := &file_warren_v1_service_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4143,7 +4340,7 @@ func (x *StopJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopJobRequest.ProtoReflect.Descriptor instead.
 func (*StopJobRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{49}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *StopJobRequest) GetRef() string {
@@ -4162,7 +4359,7 @@ type StopJobResponse struct {
 
 func (x *StopJobResponse) Reset() {
 	*x = StopJobResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[50]
+	mi := &file_warren_v1_service_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4174,7 +4371,7 @@ func (x *StopJobResponse) String() string {
 func (*StopJobResponse) ProtoMessage() {}
 
 func (x *StopJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[50]
+	mi := &file_warren_v1_service_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4187,7 +4384,7 @@ func (x *StopJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopJobResponse.ProtoReflect.Descriptor instead.
 func (*StopJobResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{50}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *StopJobResponse) GetService() *Service {
@@ -4207,7 +4404,7 @@ type ScaleServiceRequest struct {
 
 func (x *ScaleServiceRequest) Reset() {
 	*x = ScaleServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[51]
+	mi := &file_warren_v1_service_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4219,7 +4416,7 @@ func (x *ScaleServiceRequest) String() string {
 func (*ScaleServiceRequest) ProtoMessage() {}
 
 func (x *ScaleServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[51]
+	mi := &file_warren_v1_service_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4232,7 +4429,7 @@ func (x *ScaleServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScaleServiceRequest.ProtoReflect.Descriptor instead.
 func (*ScaleServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{51}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ScaleServiceRequest) GetRef() string {
@@ -4258,7 +4455,7 @@ type ScaleServiceResponse struct {
 
 func (x *ScaleServiceResponse) Reset() {
 	*x = ScaleServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[52]
+	mi := &file_warren_v1_service_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4270,7 +4467,7 @@ func (x *ScaleServiceResponse) String() string {
 func (*ScaleServiceResponse) ProtoMessage() {}
 
 func (x *ScaleServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[52]
+	mi := &file_warren_v1_service_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4283,7 +4480,7 @@ func (x *ScaleServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScaleServiceResponse.ProtoReflect.Descriptor instead.
 func (*ScaleServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{52}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ScaleServiceResponse) GetService() *Service {
@@ -4302,7 +4499,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[53]
+	mi := &file_warren_v1_service_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4314,7 +4511,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[53]
+	mi := &file_warren_v1_service_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4327,7 +4524,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{53}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DeleteServiceRequest) GetRef() string {
@@ -4346,7 +4543,7 @@ type DeleteServiceResponse struct {
 
 func (x *DeleteServiceResponse) Reset() {
 	*x = DeleteServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[54]
+	mi := &file_warren_v1_service_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4358,7 +4555,7 @@ func (x *DeleteServiceResponse) String() string {
 func (*DeleteServiceResponse) ProtoMessage() {}
 
 func (x *DeleteServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[54]
+	mi := &file_warren_v1_service_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4371,7 +4568,7 @@ func (x *DeleteServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceResponse.ProtoReflect.Descriptor instead.
 func (*DeleteServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{54}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DeleteServiceResponse) GetService() *Service {
@@ -4390,7 +4587,7 @@ type WatchServiceRequest struct {
 
 func (x *WatchServiceRequest) Reset() {
 	*x = WatchServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[55]
+	mi := &file_warren_v1_service_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4402,7 +4599,7 @@ func (x *WatchServiceRequest) String() string {
 func (*WatchServiceRequest) ProtoMessage() {}
 
 func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[55]
+	mi := &file_warren_v1_service_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4415,7 +4612,7 @@ func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceRequest.ProtoReflect.Descriptor instead.
 func (*WatchServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{55}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *WatchServiceRequest) GetRef() string {
@@ -4437,7 +4634,7 @@ type WatchServiceResponse struct {
 
 func (x *WatchServiceResponse) Reset() {
 	*x = WatchServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[56]
+	mi := &file_warren_v1_service_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4449,7 +4646,7 @@ func (x *WatchServiceResponse) String() string {
 func (*WatchServiceResponse) ProtoMessage() {}
 
 func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[56]
+	mi := &file_warren_v1_service_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4462,7 +4659,7 @@ func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceResponse.ProtoReflect.Descriptor instead.
 func (*WatchServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{56}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *WatchServiceResponse) GetService() *Service {
@@ -4490,7 +4687,7 @@ var File_warren_v1_service_proto protoreflect.FileDescriptor
 
 const file_warren_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/service.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/container.proto\x1a\x1awarren/v1/dependency.proto\x1a\x13warren/v1/job.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x14warren/v1/task.proto\"\xba\x06\n" +
+	"\x17warren/v1/service.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1awarren/v1/comparison.proto\x1a\x19warren/v1/container.proto\x1a\x1awarren/v1/dependency.proto\x1a\x13warren/v1/job.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x14warren/v1/task.proto\"\xe1\a\n" +
 	"\aService\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12*\n" +
 	"\x04spec\x18\x02 \x01(\v2\x16.warren.v1.ServiceSpecR\x04spec\x12\x1a\n" +
@@ -4515,7 +4712,10 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x0erevision_ports\x18\x11 \x03(\v2\x18.warren.v1.RevisionPortsR\rrevisionPorts\x12#\n" +
 	"\rtemplate_kept\x18\x12 \x01(\bR\ftemplateKept\x12<\n" +
 	"\rimage_updates\x18\x13 \x01(\v2\x17.warren.v1.ImageUpdatesR\fimageUpdates\x12#\n" +
-	"\rkeeps_clients\x18\x14 \x01(\bR\fkeepsClients\"\xc2\x01\n" +
+	"\rkeeps_clients\x18\x14 \x01(\bR\fkeepsClients\x12/\n" +
+	"\x13succeeded_revisions\x18\x15 \x03(\x04R\x12succeededRevisions\x12'\n" +
+	"\x0fchecks_requests\x18\x16 \x01(\bR\x0echecksRequests\x12K\n" +
+	"\x12request_comparison\x18\x17 \x01(\v2\x1c.warren.v1.RequestComparisonR\x11requestComparison\"\xc2\x01\n" +
 	"\fImageUpdates\x12+\n" +
 	"\x05newer\x18\x01 \x03(\v2\x15.warren.v1.NewerImageR\x05newer\x12#\n" +
 	"\rchecked_image\x18\x02 \x01(\tR\fcheckedImage\x12\x14\n" +
@@ -4535,7 +4735,7 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\rRevisionPorts\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12.\n" +
 	"\x05ports\x18\x02 \x03(\v2\x18.warren.v1.PublishedPortR\x05ports\x12(\n" +
-	"\x06routes\x18\x03 \x03(\v2\x10.warren.v1.RouteR\x06routes\"\x98\x05\n" +
+	"\x06routes\x18\x03 \x03(\v2\x10.warren.v1.RouteR\x06routes\"\xcd\x05\n" +
 	"\aRollout\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x04R\x02to\x12-\n" +
@@ -4558,12 +4758,20 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\n" +
 	"keep_until\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampR\tkeepUntil\x12)\n" +
 	"\x06reason\x18\x10 \x01(\v2\x11.warren.v1.ReasonR\x06reason\x12?\n" +
-	"\rmissing_since\x18\x11 \x01(\v2\x1a.google.protobuf.TimestampR\fmissingSince\"m\n" +
+	"\rmissing_since\x18\x11 \x01(\v2\x1a.google.protobuf.TimestampR\fmissingSince\x123\n" +
+	"\aawaited\x18\x12 \x03(\v2\x19.warren.v1.AwaitedServiceR\aawaited\"F\n" +
+	"\x0eAwaitedService\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xa8\x01\n" +
 	"\rRolloutOrders\x12\x16\n" +
 	"\x06paused\x18\x01 \x01(\bR\x06paused\x12\x18\n" +
 	"\aresumes\x18\x02 \x01(\x04R\aresumes\x12\x1a\n" +
 	"\bpromotes\x18\x03 \x01(\x04R\bpromotes\x12\x0e\n" +
-	"\x02by\x18\x04 \x01(\tR\x02by\"o\n" +
+	"\x02by\x18\x04 \x01(\tR\x02by\x129\n" +
+	"\toverrides\x18\x05 \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\"X\n" +
+	"\x10RolloutOverrides\x12\"\n" +
+	"\fdependencies\x18\x01 \x01(\bR\fdependencies\x12 \n" +
+	"\vunavailable\x18\x02 \x01(\bR\vunavailable\"o\n" +
 	"\x0fServiceEndpoint\x12\x10\n" +
 	"\x03vip\x18\x01 \x01(\tR\x03vip\x12.\n" +
 	"\x05ports\x18\x02 \x03(\v2\x18.warren.v1.PublishedPortR\x05ports\x12\x1a\n" +
@@ -4604,11 +4812,12 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\r\n" +
-	"\x04mode\x12\x05\xbaH\x02\b\x01\"j\n" +
+	"\x04mode\x12\x05\xbaH\x02\b\x01\"\xaf\x01\n" +
 	"\n" +
 	"AutoUpdate\x12:\n" +
 	"\x05level\x18\x01 \x01(\x0e2\x1a.warren.v1.AutoUpdateLevelB\b\xbaH\x05\x82\x01\x02\x10\x01R\x05level\x12 \n" +
-	"\x06window\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x06window\"\x8d\x01\n" +
+	"\x06window\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x06window\x12C\n" +
+	"\amin_age\x18\x03 \x01(\v2\x19.google.protobuf.DurationB\x0f\xbaH\f\xaa\x01\t\"\x05\b\x80\xe7\x84\x0f2\x00R\x06minAge\"\x8d\x01\n" +
 	"\x0eNodeLossPolicy\x12;\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x19.warren.v1.NodeLossActionB\b\xbaH\x05\x82\x01\x02\x10\x01R\x06action\x12>\n" +
 	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x0f\xbaH\f\xaa\x01\t\"\x05\b\x80\xe7\x84\x0f2\x00R\x04wait\"\x89\x01\n" +
@@ -4627,7 +4836,7 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x06spread\x18\x02 \x03(\tB.\xbaH+\x92\x01(\x10\b\"$r\"2 ^(node|engine)\\.labels\\.[^=\\s]+$R\x06spread\x121\n" +
 	"\x15max_replicas_per_node\x18\x03 \x01(\rR\x12maxReplicasPerNode\x12A\n" +
 	"\tplatforms\x18\x04 \x03(\tB#\xbaH \x92\x01\x1d\x10\x10\"\x19r\x172\x15^[a-z0-9]+/[a-z0-9]+$R\tplatforms\x12Z\n" +
-	"\x0fimage_platforms\x18\x05 \x03(\tB1\xbaH.\x92\x01+\x10@\"'r%2#^[a-z0-9]+/[a-z0-9]+(/[a-z0-9.]+)?$R\x0eimagePlatforms\"\xe9\x05\n" +
+	"\x0fimage_platforms\x18\x05 \x03(\tB1\xbaH.\x92\x01+\x10@\"'r%2#^[a-z0-9]+/[a-z0-9]+(/[a-z0-9.]+)?$R\x0eimagePlatforms\"\xb1\x06\n" +
 	"\fUpdatePolicy\x12+\n" +
 	"\vparallelism\x18\x01 \x01(\rB\t\xbaH\x06*\x04\x18\xa0\x8d\x06R\vparallelism\x12?\n" +
 	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x0e\xbaH\v\xaa\x01\b\"\x04\b\x80\xa3\x052\x00R\x05delay\x126\n" +
@@ -4642,7 +4851,8 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x06canary\x18\n" +
 	" \x03(\v2\x15.warren.v1.CanaryStepB\b\xbaH\x05\x92\x01\x02\x10 R\x06canary\x12=\n" +
 	"\x04keep\x18\v \x01(\v2\x19.google.protobuf.DurationB\x0e\xbaH\v\xaa\x01\b\"\x04\b\x80\xf5$2\x00R\x04keep\x12\x16\n" +
-	"\x06manual\x18\f \x01(\bR\x06manual\"n\n" +
+	"\x06manual\x18\f \x01(\bR\x06manual\x12F\n" +
+	"\rrequest_check\x18\r \x01(\x0e2\x17.warren.v1.RequestCheckB\b\xbaH\x05\x82\x01\x02\x10\x01R\frequestCheck\"n\n" +
 	"\n" +
 	"CanaryStep\x12!\n" +
 	"\x06weight\x18\x01 \x01(\rB\t\xbaH\x06*\x04\x18d(\x01R\x06weight\x12=\n" +
@@ -4666,7 +4876,7 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x05state\x18\x01 \x01(\x0e2\x17.warren.v1.RolloutStateR\x05state\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12*\n" +
 	"\x02at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1a\n" +
-	"\brollback\x18\x04 \x01(\bR\brollback\"\x9e\x04\n" +
+	"\brollback\x18\x04 \x01(\bR\brollback\"\xbe\x04\n" +
 	"\x0fServiceProgress\x12\x18\n" +
 	"\adesired\x18\x01 \x01(\rR\adesired\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x18\n" +
@@ -4682,7 +4892,8 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\tunhealthy\x18\v \x01(\rR\tunhealthy\x128\n" +
 	"\x0ereason_details\x18\f \x01(\v2\x11.warren.v1.ReasonR\rreasonDetails\x124\n" +
 	"\fstuck_reason\x18\r \x01(\v2\x11.warren.v1.ReasonR\vstuckReason\x125\n" +
-	"\bstuck_at\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\astuckAt\"\xce\x01\n" +
+	"\bstuck_at\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\astuckAt\x12\x1e\n" +
+	"\vruns_to_end\x18\x0f \x01(\bR\trunsToEnd\"\xce\x01\n" +
 	"\fSlotProgress\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\rR\x04slot\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x17\n" +
@@ -4711,14 +4922,15 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"C\n" +
 	"\x12GetServiceResponse\x12-\n" +
-	"\x05entry\x18\x01 \x01(\v2\x17.warren.v1.ServiceEntryR\x05entry\"\xc6\x01\n" +
+	"\x05entry\x18\x01 \x01(\v2\x17.warren.v1.ServiceEntryR\x05entry\"\x81\x02\n" +
 	"\x14UpdateServiceRequest\x12\x1c\n" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\x122\n" +
 	"\x04spec\x18\x02 \x01(\v2\x16.warren.v1.ServiceSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x17\n" +
 	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12)\n" +
-	"\x10record_unchanged\x18\x05 \x01(\bR\x0frecordUnchanged\"\x8d\x01\n" +
+	"\x10record_unchanged\x18\x05 \x01(\bR\x0frecordUnchanged\x129\n" +
+	"\toverrides\x18\x06 \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\"\x8d\x01\n" +
 	"\x15UpdateServiceResponse\x12,\n" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12*\n" +
@@ -4890,7 +5102,7 @@ func file_warren_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_warren_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
+var file_warren_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_warren_v1_service_proto_goTypes = []any{
 	(RolloutState)(0),                // 0: warren.v1.RolloutState
 	(AutoUpdateLevel)(0),             // 1: warren.v1.AutoUpdateLevel
@@ -4906,201 +5118,211 @@ var file_warren_v1_service_proto_goTypes = []any{
 	(*FailedImage)(nil),              // 11: warren.v1.FailedImage
 	(*RevisionPorts)(nil),            // 12: warren.v1.RevisionPorts
 	(*Rollout)(nil),                  // 13: warren.v1.Rollout
-	(*RolloutOrders)(nil),            // 14: warren.v1.RolloutOrders
-	(*ServiceEndpoint)(nil),          // 15: warren.v1.ServiceEndpoint
-	(*PublishedPort)(nil),            // 16: warren.v1.PublishedPort
-	(*ServiceSpec)(nil),              // 17: warren.v1.ServiceSpec
-	(*AutoUpdate)(nil),               // 18: warren.v1.AutoUpdate
-	(*NodeLossPolicy)(nil),           // 19: warren.v1.NodeLossPolicy
-	(*NetworkAttachment)(nil),        // 20: warren.v1.NetworkAttachment
-	(*EndpointSpec)(nil),             // 21: warren.v1.EndpointSpec
-	(*ReplicatedMode)(nil),           // 22: warren.v1.ReplicatedMode
-	(*GlobalMode)(nil),               // 23: warren.v1.GlobalMode
-	(*Placement)(nil),                // 24: warren.v1.Placement
-	(*UpdatePolicy)(nil),             // 25: warren.v1.UpdatePolicy
-	(*CanaryStep)(nil),               // 26: warren.v1.CanaryStep
-	(*Revision)(nil),                 // 27: warren.v1.Revision
-	(*RolloutOutcome)(nil),           // 28: warren.v1.RolloutOutcome
-	(*ServiceProgress)(nil),          // 29: warren.v1.ServiceProgress
-	(*SlotProgress)(nil),             // 30: warren.v1.SlotProgress
-	(*ServiceEntry)(nil),             // 31: warren.v1.ServiceEntry
-	(*CreateServiceRequest)(nil),     // 32: warren.v1.CreateServiceRequest
-	(*CreateServiceResponse)(nil),    // 33: warren.v1.CreateServiceResponse
-	(*ListServicesRequest)(nil),      // 34: warren.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),     // 35: warren.v1.ListServicesResponse
-	(*GetServiceRequest)(nil),        // 36: warren.v1.GetServiceRequest
-	(*GetServiceResponse)(nil),       // 37: warren.v1.GetServiceResponse
-	(*UpdateServiceRequest)(nil),     // 38: warren.v1.UpdateServiceRequest
-	(*UpdateServiceResponse)(nil),    // 39: warren.v1.UpdateServiceResponse
-	(*ServicePlan)(nil),              // 40: warren.v1.ServicePlan
-	(*PlannedTask)(nil),              // 41: warren.v1.PlannedTask
-	(*RollBackServiceRequest)(nil),   // 42: warren.v1.RollBackServiceRequest
-	(*RollBackServiceResponse)(nil),  // 43: warren.v1.RollBackServiceResponse
-	(*ListRevisionsRequest)(nil),     // 44: warren.v1.ListRevisionsRequest
-	(*ListRevisionsResponse)(nil),    // 45: warren.v1.ListRevisionsResponse
-	(*RevisionEntry)(nil),            // 46: warren.v1.RevisionEntry
-	(*PauseRolloutRequest)(nil),      // 47: warren.v1.PauseRolloutRequest
-	(*PauseRolloutResponse)(nil),     // 48: warren.v1.PauseRolloutResponse
-	(*ResumeRolloutRequest)(nil),     // 49: warren.v1.ResumeRolloutRequest
-	(*ResumeRolloutResponse)(nil),    // 50: warren.v1.ResumeRolloutResponse
-	(*PromoteRolloutRequest)(nil),    // 51: warren.v1.PromoteRolloutRequest
-	(*PromoteRolloutResponse)(nil),   // 52: warren.v1.PromoteRolloutResponse
-	(*RebalanceServiceRequest)(nil),  // 53: warren.v1.RebalanceServiceRequest
-	(*RebalanceServiceResponse)(nil), // 54: warren.v1.RebalanceServiceResponse
-	(*RerunJobRequest)(nil),          // 55: warren.v1.RerunJobRequest
-	(*RerunJobResponse)(nil),         // 56: warren.v1.RerunJobResponse
-	(*StopJobRequest)(nil),           // 57: warren.v1.StopJobRequest
-	(*StopJobResponse)(nil),          // 58: warren.v1.StopJobResponse
-	(*ScaleServiceRequest)(nil),      // 59: warren.v1.ScaleServiceRequest
-	(*ScaleServiceResponse)(nil),     // 60: warren.v1.ScaleServiceResponse
-	(*DeleteServiceRequest)(nil),     // 61: warren.v1.DeleteServiceRequest
-	(*DeleteServiceResponse)(nil),    // 62: warren.v1.DeleteServiceResponse
-	(*WatchServiceRequest)(nil),      // 63: warren.v1.WatchServiceRequest
-	(*WatchServiceResponse)(nil),     // 64: warren.v1.WatchServiceResponse
-	nil,                              // 65: warren.v1.ServiceSpec.LabelsEntry
-	(*Meta)(nil),                     // 66: warren.v1.Meta
-	(*JobRun)(nil),                   // 67: warren.v1.JobRun
-	(*JobOrders)(nil),                // 68: warren.v1.JobOrders
-	(*timestamppb.Timestamp)(nil),    // 69: google.protobuf.Timestamp
-	(*Route)(nil),                    // 70: warren.v1.Route
-	(*Reason)(nil),                   // 71: warren.v1.Reason
-	(Protocol)(0),                    // 72: warren.v1.Protocol
-	(*ReplicatedJobMode)(nil),        // 73: warren.v1.ReplicatedJobMode
-	(*GlobalJobMode)(nil),            // 74: warren.v1.GlobalJobMode
-	(*TaskSpec)(nil),                 // 75: warren.v1.TaskSpec
-	(*Dependency)(nil),               // 76: warren.v1.Dependency
-	(*JobPolicy)(nil),                // 77: warren.v1.JobPolicy
-	(*durationpb.Duration)(nil),      // 78: google.protobuf.Duration
-	(*PortSpec)(nil),                 // 79: warren.v1.PortSpec
-	(TaskState)(0),                   // 80: warren.v1.TaskState
+	(*AwaitedService)(nil),           // 14: warren.v1.AwaitedService
+	(*RolloutOrders)(nil),            // 15: warren.v1.RolloutOrders
+	(*RolloutOverrides)(nil),         // 16: warren.v1.RolloutOverrides
+	(*ServiceEndpoint)(nil),          // 17: warren.v1.ServiceEndpoint
+	(*PublishedPort)(nil),            // 18: warren.v1.PublishedPort
+	(*ServiceSpec)(nil),              // 19: warren.v1.ServiceSpec
+	(*AutoUpdate)(nil),               // 20: warren.v1.AutoUpdate
+	(*NodeLossPolicy)(nil),           // 21: warren.v1.NodeLossPolicy
+	(*NetworkAttachment)(nil),        // 22: warren.v1.NetworkAttachment
+	(*EndpointSpec)(nil),             // 23: warren.v1.EndpointSpec
+	(*ReplicatedMode)(nil),           // 24: warren.v1.ReplicatedMode
+	(*GlobalMode)(nil),               // 25: warren.v1.GlobalMode
+	(*Placement)(nil),                // 26: warren.v1.Placement
+	(*UpdatePolicy)(nil),             // 27: warren.v1.UpdatePolicy
+	(*CanaryStep)(nil),               // 28: warren.v1.CanaryStep
+	(*Revision)(nil),                 // 29: warren.v1.Revision
+	(*RolloutOutcome)(nil),           // 30: warren.v1.RolloutOutcome
+	(*ServiceProgress)(nil),          // 31: warren.v1.ServiceProgress
+	(*SlotProgress)(nil),             // 32: warren.v1.SlotProgress
+	(*ServiceEntry)(nil),             // 33: warren.v1.ServiceEntry
+	(*CreateServiceRequest)(nil),     // 34: warren.v1.CreateServiceRequest
+	(*CreateServiceResponse)(nil),    // 35: warren.v1.CreateServiceResponse
+	(*ListServicesRequest)(nil),      // 36: warren.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),     // 37: warren.v1.ListServicesResponse
+	(*GetServiceRequest)(nil),        // 38: warren.v1.GetServiceRequest
+	(*GetServiceResponse)(nil),       // 39: warren.v1.GetServiceResponse
+	(*UpdateServiceRequest)(nil),     // 40: warren.v1.UpdateServiceRequest
+	(*UpdateServiceResponse)(nil),    // 41: warren.v1.UpdateServiceResponse
+	(*ServicePlan)(nil),              // 42: warren.v1.ServicePlan
+	(*PlannedTask)(nil),              // 43: warren.v1.PlannedTask
+	(*RollBackServiceRequest)(nil),   // 44: warren.v1.RollBackServiceRequest
+	(*RollBackServiceResponse)(nil),  // 45: warren.v1.RollBackServiceResponse
+	(*ListRevisionsRequest)(nil),     // 46: warren.v1.ListRevisionsRequest
+	(*ListRevisionsResponse)(nil),    // 47: warren.v1.ListRevisionsResponse
+	(*RevisionEntry)(nil),            // 48: warren.v1.RevisionEntry
+	(*PauseRolloutRequest)(nil),      // 49: warren.v1.PauseRolloutRequest
+	(*PauseRolloutResponse)(nil),     // 50: warren.v1.PauseRolloutResponse
+	(*ResumeRolloutRequest)(nil),     // 51: warren.v1.ResumeRolloutRequest
+	(*ResumeRolloutResponse)(nil),    // 52: warren.v1.ResumeRolloutResponse
+	(*PromoteRolloutRequest)(nil),    // 53: warren.v1.PromoteRolloutRequest
+	(*PromoteRolloutResponse)(nil),   // 54: warren.v1.PromoteRolloutResponse
+	(*RebalanceServiceRequest)(nil),  // 55: warren.v1.RebalanceServiceRequest
+	(*RebalanceServiceResponse)(nil), // 56: warren.v1.RebalanceServiceResponse
+	(*RerunJobRequest)(nil),          // 57: warren.v1.RerunJobRequest
+	(*RerunJobResponse)(nil),         // 58: warren.v1.RerunJobResponse
+	(*StopJobRequest)(nil),           // 59: warren.v1.StopJobRequest
+	(*StopJobResponse)(nil),          // 60: warren.v1.StopJobResponse
+	(*ScaleServiceRequest)(nil),      // 61: warren.v1.ScaleServiceRequest
+	(*ScaleServiceResponse)(nil),     // 62: warren.v1.ScaleServiceResponse
+	(*DeleteServiceRequest)(nil),     // 63: warren.v1.DeleteServiceRequest
+	(*DeleteServiceResponse)(nil),    // 64: warren.v1.DeleteServiceResponse
+	(*WatchServiceRequest)(nil),      // 65: warren.v1.WatchServiceRequest
+	(*WatchServiceResponse)(nil),     // 66: warren.v1.WatchServiceResponse
+	nil,                              // 67: warren.v1.ServiceSpec.LabelsEntry
+	(*Meta)(nil),                     // 68: warren.v1.Meta
+	(*JobRun)(nil),                   // 69: warren.v1.JobRun
+	(*JobOrders)(nil),                // 70: warren.v1.JobOrders
+	(*RequestComparison)(nil),        // 71: warren.v1.RequestComparison
+	(*timestamppb.Timestamp)(nil),    // 72: google.protobuf.Timestamp
+	(*Route)(nil),                    // 73: warren.v1.Route
+	(*Reason)(nil),                   // 74: warren.v1.Reason
+	(Protocol)(0),                    // 75: warren.v1.Protocol
+	(*ReplicatedJobMode)(nil),        // 76: warren.v1.ReplicatedJobMode
+	(*GlobalJobMode)(nil),            // 77: warren.v1.GlobalJobMode
+	(*TaskSpec)(nil),                 // 78: warren.v1.TaskSpec
+	(*Dependency)(nil),               // 79: warren.v1.Dependency
+	(*JobPolicy)(nil),                // 80: warren.v1.JobPolicy
+	(*durationpb.Duration)(nil),      // 81: google.protobuf.Duration
+	(*PortSpec)(nil),                 // 82: warren.v1.PortSpec
+	(RequestCheck)(0),                // 83: warren.v1.RequestCheck
+	(TaskState)(0),                   // 84: warren.v1.TaskState
 }
 var file_warren_v1_service_proto_depIdxs = []int32{
-	66,  // 0: warren.v1.Service.meta:type_name -> warren.v1.Meta
-	17,  // 1: warren.v1.Service.spec:type_name -> warren.v1.ServiceSpec
-	15,  // 2: warren.v1.Service.endpoint:type_name -> warren.v1.ServiceEndpoint
+	68,  // 0: warren.v1.Service.meta:type_name -> warren.v1.Meta
+	19,  // 1: warren.v1.Service.spec:type_name -> warren.v1.ServiceSpec
+	17,  // 2: warren.v1.Service.endpoint:type_name -> warren.v1.ServiceEndpoint
 	13,  // 3: warren.v1.Service.rollout:type_name -> warren.v1.Rollout
-	14,  // 4: warren.v1.Service.orders:type_name -> warren.v1.RolloutOrders
-	67,  // 5: warren.v1.Service.job:type_name -> warren.v1.JobRun
-	68,  // 6: warren.v1.Service.job_orders:type_name -> warren.v1.JobOrders
+	15,  // 4: warren.v1.Service.orders:type_name -> warren.v1.RolloutOrders
+	69,  // 5: warren.v1.Service.job:type_name -> warren.v1.JobRun
+	70,  // 6: warren.v1.Service.job_orders:type_name -> warren.v1.JobOrders
 	12,  // 7: warren.v1.Service.revision_ports:type_name -> warren.v1.RevisionPorts
 	9,   // 8: warren.v1.Service.image_updates:type_name -> warren.v1.ImageUpdates
-	10,  // 9: warren.v1.ImageUpdates.newer:type_name -> warren.v1.NewerImage
-	11,  // 10: warren.v1.ImageUpdates.failed:type_name -> warren.v1.FailedImage
-	69,  // 11: warren.v1.NewerImage.built_at:type_name -> google.protobuf.Timestamp
-	69,  // 12: warren.v1.NewerImage.found_at:type_name -> google.protobuf.Timestamp
-	69,  // 13: warren.v1.FailedImage.at:type_name -> google.protobuf.Timestamp
-	16,  // 14: warren.v1.RevisionPorts.ports:type_name -> warren.v1.PublishedPort
-	70,  // 15: warren.v1.RevisionPorts.routes:type_name -> warren.v1.Route
-	0,   // 16: warren.v1.Rollout.state:type_name -> warren.v1.RolloutState
-	69,  // 17: warren.v1.Rollout.started_at:type_name -> google.protobuf.Timestamp
-	69,  // 18: warren.v1.Rollout.since:type_name -> google.protobuf.Timestamp
-	69,  // 19: warren.v1.Rollout.advanced_at:type_name -> google.protobuf.Timestamp
-	69,  // 20: warren.v1.Rollout.step_since:type_name -> google.protobuf.Timestamp
-	69,  // 21: warren.v1.Rollout.keep_until:type_name -> google.protobuf.Timestamp
-	71,  // 22: warren.v1.Rollout.reason:type_name -> warren.v1.Reason
-	69,  // 23: warren.v1.Rollout.missing_since:type_name -> google.protobuf.Timestamp
-	16,  // 24: warren.v1.ServiceEndpoint.ports:type_name -> warren.v1.PublishedPort
-	72,  // 25: warren.v1.PublishedPort.protocol:type_name -> warren.v1.Protocol
-	65,  // 26: warren.v1.ServiceSpec.labels:type_name -> warren.v1.ServiceSpec.LabelsEntry
-	22,  // 27: warren.v1.ServiceSpec.replicated:type_name -> warren.v1.ReplicatedMode
-	23,  // 28: warren.v1.ServiceSpec.global:type_name -> warren.v1.GlobalMode
-	73,  // 29: warren.v1.ServiceSpec.replicated_job:type_name -> warren.v1.ReplicatedJobMode
-	74,  // 30: warren.v1.ServiceSpec.global_job:type_name -> warren.v1.GlobalJobMode
-	75,  // 31: warren.v1.ServiceSpec.task:type_name -> warren.v1.TaskSpec
-	24,  // 32: warren.v1.ServiceSpec.placement:type_name -> warren.v1.Placement
-	25,  // 33: warren.v1.ServiceSpec.update:type_name -> warren.v1.UpdatePolicy
-	20,  // 34: warren.v1.ServiceSpec.networks:type_name -> warren.v1.NetworkAttachment
-	21,  // 35: warren.v1.ServiceSpec.endpoint:type_name -> warren.v1.EndpointSpec
-	25,  // 36: warren.v1.ServiceSpec.rollback:type_name -> warren.v1.UpdatePolicy
-	19,  // 37: warren.v1.ServiceSpec.node_loss:type_name -> warren.v1.NodeLossPolicy
-	76,  // 38: warren.v1.ServiceSpec.depends_on:type_name -> warren.v1.Dependency
-	77,  // 39: warren.v1.ServiceSpec.job:type_name -> warren.v1.JobPolicy
-	70,  // 40: warren.v1.ServiceSpec.routes:type_name -> warren.v1.Route
-	18,  // 41: warren.v1.ServiceSpec.auto_update:type_name -> warren.v1.AutoUpdate
-	1,   // 42: warren.v1.AutoUpdate.level:type_name -> warren.v1.AutoUpdateLevel
-	2,   // 43: warren.v1.NodeLossPolicy.action:type_name -> warren.v1.NodeLossAction
-	78,  // 44: warren.v1.NodeLossPolicy.wait:type_name -> google.protobuf.Duration
-	3,   // 45: warren.v1.EndpointSpec.mode:type_name -> warren.v1.EndpointMode
-	79,  // 46: warren.v1.EndpointSpec.ports:type_name -> warren.v1.PortSpec
-	78,  // 47: warren.v1.UpdatePolicy.delay:type_name -> google.protobuf.Duration
-	6,   // 48: warren.v1.UpdatePolicy.order:type_name -> warren.v1.UpdateOrder
-	78,  // 49: warren.v1.UpdatePolicy.monitor:type_name -> google.protobuf.Duration
-	4,   // 50: warren.v1.UpdatePolicy.failure_action:type_name -> warren.v1.FailureAction
-	78,  // 51: warren.v1.UpdatePolicy.progress_deadline:type_name -> google.protobuf.Duration
-	5,   // 52: warren.v1.UpdatePolicy.strategy:type_name -> warren.v1.RolloutStrategy
-	26,  // 53: warren.v1.UpdatePolicy.canary:type_name -> warren.v1.CanaryStep
-	78,  // 54: warren.v1.UpdatePolicy.keep:type_name -> google.protobuf.Duration
-	78,  // 55: warren.v1.CanaryStep.hold:type_name -> google.protobuf.Duration
-	66,  // 56: warren.v1.Revision.meta:type_name -> warren.v1.Meta
-	75,  // 57: warren.v1.Revision.task:type_name -> warren.v1.TaskSpec
-	28,  // 58: warren.v1.Revision.outcome:type_name -> warren.v1.RolloutOutcome
-	0,   // 59: warren.v1.RolloutOutcome.state:type_name -> warren.v1.RolloutState
-	69,  // 60: warren.v1.RolloutOutcome.at:type_name -> google.protobuf.Timestamp
-	69,  // 61: warren.v1.ServiceProgress.reason_at:type_name -> google.protobuf.Timestamp
-	30,  // 62: warren.v1.ServiceProgress.slots:type_name -> warren.v1.SlotProgress
-	71,  // 63: warren.v1.ServiceProgress.reason_details:type_name -> warren.v1.Reason
-	71,  // 64: warren.v1.ServiceProgress.stuck_reason:type_name -> warren.v1.Reason
-	69,  // 65: warren.v1.ServiceProgress.stuck_at:type_name -> google.protobuf.Timestamp
-	80,  // 66: warren.v1.SlotProgress.state:type_name -> warren.v1.TaskState
-	8,   // 67: warren.v1.ServiceEntry.service:type_name -> warren.v1.Service
-	29,  // 68: warren.v1.ServiceEntry.progress:type_name -> warren.v1.ServiceProgress
-	17,  // 69: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	8,   // 70: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
-	31,  // 71: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
-	31,  // 72: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
-	17,  // 73: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	8,   // 74: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
-	40,  // 75: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
-	41,  // 76: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
-	7,   // 77: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
-	8,   // 78: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
-	46,  // 79: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
-	27,  // 80: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
-	8,   // 81: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
-	8,   // 82: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
-	8,   // 83: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
-	8,   // 84: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
-	8,   // 85: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
-	8,   // 86: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
-	8,   // 87: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
-	8,   // 88: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
-	8,   // 89: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
-	29,  // 90: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
-	32,  // 91: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
-	34,  // 92: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
-	36,  // 93: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
-	38,  // 94: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
-	59,  // 95: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
-	61,  // 96: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
-	42,  // 97: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
-	44,  // 98: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
-	47,  // 99: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
-	49,  // 100: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
-	51,  // 101: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
-	53,  // 102: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
-	55,  // 103: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
-	57,  // 104: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
-	63,  // 105: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
-	33,  // 106: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
-	35,  // 107: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
-	37,  // 108: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
-	39,  // 109: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
-	60,  // 110: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
-	62,  // 111: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
-	43,  // 112: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
-	45,  // 113: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
-	48,  // 114: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
-	50,  // 115: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
-	52,  // 116: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
-	54,  // 117: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
-	56,  // 118: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
-	58,  // 119: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
-	64,  // 120: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
-	106, // [106:121] is the sub-list for method output_type
-	91,  // [91:106] is the sub-list for method input_type
-	91,  // [91:91] is the sub-list for extension type_name
-	91,  // [91:91] is the sub-list for extension extendee
-	0,   // [0:91] is the sub-list for field type_name
+	71,  // 9: warren.v1.Service.request_comparison:type_name -> warren.v1.RequestComparison
+	10,  // 10: warren.v1.ImageUpdates.newer:type_name -> warren.v1.NewerImage
+	11,  // 11: warren.v1.ImageUpdates.failed:type_name -> warren.v1.FailedImage
+	72,  // 12: warren.v1.NewerImage.built_at:type_name -> google.protobuf.Timestamp
+	72,  // 13: warren.v1.NewerImage.found_at:type_name -> google.protobuf.Timestamp
+	72,  // 14: warren.v1.FailedImage.at:type_name -> google.protobuf.Timestamp
+	18,  // 15: warren.v1.RevisionPorts.ports:type_name -> warren.v1.PublishedPort
+	73,  // 16: warren.v1.RevisionPorts.routes:type_name -> warren.v1.Route
+	0,   // 17: warren.v1.Rollout.state:type_name -> warren.v1.RolloutState
+	72,  // 18: warren.v1.Rollout.started_at:type_name -> google.protobuf.Timestamp
+	72,  // 19: warren.v1.Rollout.since:type_name -> google.protobuf.Timestamp
+	72,  // 20: warren.v1.Rollout.advanced_at:type_name -> google.protobuf.Timestamp
+	72,  // 21: warren.v1.Rollout.step_since:type_name -> google.protobuf.Timestamp
+	72,  // 22: warren.v1.Rollout.keep_until:type_name -> google.protobuf.Timestamp
+	74,  // 23: warren.v1.Rollout.reason:type_name -> warren.v1.Reason
+	72,  // 24: warren.v1.Rollout.missing_since:type_name -> google.protobuf.Timestamp
+	14,  // 25: warren.v1.Rollout.awaited:type_name -> warren.v1.AwaitedService
+	16,  // 26: warren.v1.RolloutOrders.overrides:type_name -> warren.v1.RolloutOverrides
+	18,  // 27: warren.v1.ServiceEndpoint.ports:type_name -> warren.v1.PublishedPort
+	75,  // 28: warren.v1.PublishedPort.protocol:type_name -> warren.v1.Protocol
+	67,  // 29: warren.v1.ServiceSpec.labels:type_name -> warren.v1.ServiceSpec.LabelsEntry
+	24,  // 30: warren.v1.ServiceSpec.replicated:type_name -> warren.v1.ReplicatedMode
+	25,  // 31: warren.v1.ServiceSpec.global:type_name -> warren.v1.GlobalMode
+	76,  // 32: warren.v1.ServiceSpec.replicated_job:type_name -> warren.v1.ReplicatedJobMode
+	77,  // 33: warren.v1.ServiceSpec.global_job:type_name -> warren.v1.GlobalJobMode
+	78,  // 34: warren.v1.ServiceSpec.task:type_name -> warren.v1.TaskSpec
+	26,  // 35: warren.v1.ServiceSpec.placement:type_name -> warren.v1.Placement
+	27,  // 36: warren.v1.ServiceSpec.update:type_name -> warren.v1.UpdatePolicy
+	22,  // 37: warren.v1.ServiceSpec.networks:type_name -> warren.v1.NetworkAttachment
+	23,  // 38: warren.v1.ServiceSpec.endpoint:type_name -> warren.v1.EndpointSpec
+	27,  // 39: warren.v1.ServiceSpec.rollback:type_name -> warren.v1.UpdatePolicy
+	21,  // 40: warren.v1.ServiceSpec.node_loss:type_name -> warren.v1.NodeLossPolicy
+	79,  // 41: warren.v1.ServiceSpec.depends_on:type_name -> warren.v1.Dependency
+	80,  // 42: warren.v1.ServiceSpec.job:type_name -> warren.v1.JobPolicy
+	73,  // 43: warren.v1.ServiceSpec.routes:type_name -> warren.v1.Route
+	20,  // 44: warren.v1.ServiceSpec.auto_update:type_name -> warren.v1.AutoUpdate
+	1,   // 45: warren.v1.AutoUpdate.level:type_name -> warren.v1.AutoUpdateLevel
+	81,  // 46: warren.v1.AutoUpdate.min_age:type_name -> google.protobuf.Duration
+	2,   // 47: warren.v1.NodeLossPolicy.action:type_name -> warren.v1.NodeLossAction
+	81,  // 48: warren.v1.NodeLossPolicy.wait:type_name -> google.protobuf.Duration
+	3,   // 49: warren.v1.EndpointSpec.mode:type_name -> warren.v1.EndpointMode
+	82,  // 50: warren.v1.EndpointSpec.ports:type_name -> warren.v1.PortSpec
+	81,  // 51: warren.v1.UpdatePolicy.delay:type_name -> google.protobuf.Duration
+	6,   // 52: warren.v1.UpdatePolicy.order:type_name -> warren.v1.UpdateOrder
+	81,  // 53: warren.v1.UpdatePolicy.monitor:type_name -> google.protobuf.Duration
+	4,   // 54: warren.v1.UpdatePolicy.failure_action:type_name -> warren.v1.FailureAction
+	81,  // 55: warren.v1.UpdatePolicy.progress_deadline:type_name -> google.protobuf.Duration
+	5,   // 56: warren.v1.UpdatePolicy.strategy:type_name -> warren.v1.RolloutStrategy
+	28,  // 57: warren.v1.UpdatePolicy.canary:type_name -> warren.v1.CanaryStep
+	81,  // 58: warren.v1.UpdatePolicy.keep:type_name -> google.protobuf.Duration
+	83,  // 59: warren.v1.UpdatePolicy.request_check:type_name -> warren.v1.RequestCheck
+	81,  // 60: warren.v1.CanaryStep.hold:type_name -> google.protobuf.Duration
+	68,  // 61: warren.v1.Revision.meta:type_name -> warren.v1.Meta
+	78,  // 62: warren.v1.Revision.task:type_name -> warren.v1.TaskSpec
+	30,  // 63: warren.v1.Revision.outcome:type_name -> warren.v1.RolloutOutcome
+	0,   // 64: warren.v1.RolloutOutcome.state:type_name -> warren.v1.RolloutState
+	72,  // 65: warren.v1.RolloutOutcome.at:type_name -> google.protobuf.Timestamp
+	72,  // 66: warren.v1.ServiceProgress.reason_at:type_name -> google.protobuf.Timestamp
+	32,  // 67: warren.v1.ServiceProgress.slots:type_name -> warren.v1.SlotProgress
+	74,  // 68: warren.v1.ServiceProgress.reason_details:type_name -> warren.v1.Reason
+	74,  // 69: warren.v1.ServiceProgress.stuck_reason:type_name -> warren.v1.Reason
+	72,  // 70: warren.v1.ServiceProgress.stuck_at:type_name -> google.protobuf.Timestamp
+	84,  // 71: warren.v1.SlotProgress.state:type_name -> warren.v1.TaskState
+	8,   // 72: warren.v1.ServiceEntry.service:type_name -> warren.v1.Service
+	31,  // 73: warren.v1.ServiceEntry.progress:type_name -> warren.v1.ServiceProgress
+	19,  // 74: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	8,   // 75: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
+	33,  // 76: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
+	33,  // 77: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
+	19,  // 78: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	16,  // 79: warren.v1.UpdateServiceRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	8,   // 80: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
+	42,  // 81: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
+	43,  // 82: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
+	7,   // 83: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
+	8,   // 84: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
+	48,  // 85: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
+	29,  // 86: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
+	8,   // 87: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
+	8,   // 88: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
+	8,   // 89: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
+	8,   // 90: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
+	8,   // 91: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
+	8,   // 92: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
+	8,   // 93: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
+	8,   // 94: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
+	8,   // 95: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
+	31,  // 96: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
+	34,  // 97: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
+	36,  // 98: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
+	38,  // 99: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
+	40,  // 100: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
+	61,  // 101: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
+	63,  // 102: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
+	44,  // 103: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
+	46,  // 104: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
+	49,  // 105: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
+	51,  // 106: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
+	53,  // 107: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
+	55,  // 108: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
+	57,  // 109: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
+	59,  // 110: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
+	65,  // 111: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
+	35,  // 112: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
+	37,  // 113: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
+	39,  // 114: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
+	41,  // 115: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
+	62,  // 116: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
+	64,  // 117: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
+	45,  // 118: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
+	47,  // 119: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
+	50,  // 120: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
+	52,  // 121: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
+	54,  // 122: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
+	56,  // 123: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
+	58,  // 124: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
+	60,  // 125: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
+	66,  // 126: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
+	112, // [112:127] is the sub-list for method output_type
+	97,  // [97:112] is the sub-list for method input_type
+	97,  // [97:97] is the sub-list for extension type_name
+	97,  // [97:97] is the sub-list for extension extendee
+	0,   // [0:97] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_service_proto_init() }
@@ -5109,6 +5331,7 @@ func file_warren_v1_service_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_comparison_proto_init()
 	file_warren_v1_container_proto_init()
 	file_warren_v1_dependency_proto_init()
 	file_warren_v1_job_proto_init()
@@ -5117,7 +5340,7 @@ func file_warren_v1_service_proto_init() {
 	file_warren_v1_reason_proto_init()
 	file_warren_v1_route_proto_init()
 	file_warren_v1_task_proto_init()
-	file_warren_v1_service_proto_msgTypes[9].OneofWrappers = []any{
+	file_warren_v1_service_proto_msgTypes[11].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),
 		(*ServiceSpec_Global)(nil),
 		(*ServiceSpec_ReplicatedJob)(nil),
@@ -5129,7 +5352,7 @@ func file_warren_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_service_proto_rawDesc), len(file_warren_v1_service_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   58,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

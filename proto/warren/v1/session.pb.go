@@ -99,6 +99,7 @@ type AttendRequest struct {
 	//	*AttendRequest_KeptOutput
 	//	*AttendRequest_HeldImages
 	//	*AttendRequest_WatchedNodes
+	//	*AttendRequest_Requests
 	Message       isAttendRequest_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -240,6 +241,15 @@ func (x *AttendRequest) GetWatchedNodes() *WatchedNodes {
 	return nil
 }
 
+func (x *AttendRequest) GetRequests() *RequestCounts {
+	if x != nil {
+		if x, ok := x.Message.(*AttendRequest_Requests); ok {
+			return x.Requests
+		}
+	}
+	return nil
+}
+
 type isAttendRequest_Message interface {
 	isAttendRequest_Message()
 }
@@ -297,6 +307,11 @@ type AttendRequest_WatchedNodes struct {
 	WatchedNodes *WatchedNodes `protobuf:"bytes,11,opt,name=watched_nodes,json=watchedNodes,proto3,oneof"`
 }
 
+type AttendRequest_Requests struct {
+	// Sent by nodes with warren-ingress.
+	Requests *RequestCounts `protobuf:"bytes,12,opt,name=requests,proto3,oneof"`
+}
+
 func (*AttendRequest_Hello) isAttendRequest_Message() {}
 
 func (*AttendRequest_Heartbeat) isAttendRequest_Message() {}
@@ -318,6 +333,8 @@ func (*AttendRequest_KeptOutput) isAttendRequest_Message() {}
 func (*AttendRequest_HeldImages) isAttendRequest_Message() {}
 
 func (*AttendRequest_WatchedNodes) isAttendRequest_Message() {}
+
+func (*AttendRequest_Requests) isAttendRequest_Message() {}
 
 type AttendResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -699,7 +716,9 @@ type Welcome struct {
 	// The manager accepts reports about the node's images.
 	HeldImages bool `protobuf:"varint,5,opt,name=held_images,json=heldImages,proto3" json:"held_images,omitempty"`
 	// The manager accepts reports about watched nodes.
-	WatchedNodes  bool `protobuf:"varint,6,opt,name=watched_nodes,json=watchedNodes,proto3" json:"watched_nodes,omitempty"`
+	WatchedNodes bool `protobuf:"varint,6,opt,name=watched_nodes,json=watchedNodes,proto3" json:"watched_nodes,omitempty"`
+	// The manager accepts reports about web requests.
+	RequestCounts bool `protobuf:"varint,7,opt,name=request_counts,json=requestCounts,proto3" json:"request_counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -772,6 +791,13 @@ func (x *Welcome) GetHeldImages() bool {
 func (x *Welcome) GetWatchedNodes() bool {
 	if x != nil {
 		return x.WatchedNodes
+	}
+	return false
+}
+
+func (x *Welcome) GetRequestCounts() bool {
+	if x != nil {
+		return x.RequestCounts
 	}
 	return false
 }
@@ -6523,7 +6549,7 @@ var File_warren_v1_session_proto protoreflect.FileDescriptor
 
 const file_warren_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/session.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/cluster.proto\x1a\x19warren/v1/container.proto\x1a\x14warren/v1/exec.proto\x1a\x15warren/v1/image.proto\x1a\x17warren/v1/ingress.proto\x1a\x13warren/v1/log.proto\x1a\x17warren/v1/network.proto\x1a\x14warren/v1/node.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x17warren/v1/service.proto\x1a\x16warren/v1/system.proto\x1a\x14warren/v1/task.proto\x1a\x16warren/v1/volume.proto\"\xeb\x04\n" +
+	"\x17warren/v1/session.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/cluster.proto\x1a\x1awarren/v1/comparison.proto\x1a\x19warren/v1/container.proto\x1a\x14warren/v1/exec.proto\x1a\x15warren/v1/image.proto\x1a\x17warren/v1/ingress.proto\x1a\x13warren/v1/log.proto\x1a\x17warren/v1/network.proto\x1a\x14warren/v1/node.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x17warren/v1/service.proto\x1a\x16warren/v1/system.proto\x1a\x14warren/v1/task.proto\x1a\x16warren/v1/volume.proto\"\xa3\x05\n" +
 	"\rAttendRequest\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x10.warren.v1.HelloH\x00R\x05hello\x124\n" +
 	"\theartbeat\x18\x02 \x01(\v2\x14.warren.v1.HeartbeatH\x00R\theartbeat\x121\n" +
@@ -6538,7 +6564,8 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\vheld_images\x18\n" +
 	" \x01(\v2\x15.warren.v1.HeldImagesH\x00R\n" +
 	"heldImages\x12>\n" +
-	"\rwatched_nodes\x18\v \x01(\v2\x17.warren.v1.WatchedNodesH\x00R\fwatchedNodesB\x10\n" +
+	"\rwatched_nodes\x18\v \x01(\v2\x17.warren.v1.WatchedNodesH\x00R\fwatchedNodes\x126\n" +
+	"\brequests\x18\f \x01(\v2\x18.warren.v1.RequestCountsH\x00R\brequestsB\x10\n" +
 	"\amessage\x12\x05\xbaH\x02\b\x01\"\xb8\x06\n" +
 	"\x0eAttendResponse\x12.\n" +
 	"\awelcome\x18\x01 \x01(\v2\x12.warren.v1.WelcomeH\x00R\awelcome\x124\n" +
@@ -6565,7 +6592,7 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tB\a\xbaH\x04r\x02\x18@R\tclusterId\x12#\n" +
 	"\binstance\x18\x04 \x01(\tB\a\xbaH\x04r\x02\x18@R\binstance\x12*\n" +
-	"\fpeers_digest\x18\x05 \x01(\fB\a\xbaH\x04z\x02\x18 R\vpeersDigest\"\xf3\x01\n" +
+	"\fpeers_digest\x18\x05 \x01(\fB\a\xbaH\x04z\x02\x18 R\vpeersDigest\"\x9a\x02\n" +
 	"\aWelcome\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12H\n" +
@@ -6575,7 +6602,8 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"keptOutput\x12\x1f\n" +
 	"\vheld_images\x18\x05 \x01(\bR\n" +
 	"heldImages\x12#\n" +
-	"\rwatched_nodes\x18\x06 \x01(\bR\fwatchedNodes\"Z\n" +
+	"\rwatched_nodes\x18\x06 \x01(\bR\fwatchedNodes\x12%\n" +
+	"\x0erequest_counts\x18\a \x01(\bR\rrequestCounts\"Z\n" +
 	"\tHeartbeat\x125\n" +
 	"\binterval\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x16\n" +
 	"\x06answer\x18\x02 \x01(\bR\x06answer\"F\n" +
@@ -7130,40 +7158,41 @@ var file_warren_v1_session_proto_goTypes = []any{
 	nil,                              // 87: warren.v1.Assignment.ServiceLabelsEntry
 	(*NodeFacts)(nil),                // 88: warren.v1.NodeFacts
 	(*OverlayStatus)(nil),            // 89: warren.v1.OverlayStatus
-	(*durationpb.Duration)(nil),      // 90: google.protobuf.Duration
-	(*TaskStatus)(nil),               // 91: warren.v1.TaskStatus
-	(*Task)(nil),                     // 92: warren.v1.Task
-	(*TaskSpec)(nil),                 // 93: warren.v1.TaskSpec
-	(*timestamppb.Timestamp)(nil),    // 94: google.protobuf.Timestamp
-	(*Reason)(nil),                   // 95: warren.v1.Reason
-	(*Volume)(nil),                   // 96: warren.v1.Volume
-	(*SharedFile)(nil),               // 97: warren.v1.SharedFile
-	(*IngressSettings)(nil),          // 98: warren.v1.IngressSettings
-	(*ExecStart)(nil),                // 99: warren.v1.ExecStart
-	(*AttachStart)(nil),              // 100: warren.v1.AttachStart
-	(*CopyToStart)(nil),              // 101: warren.v1.CopyToStart
-	(*ForwardStart)(nil),             // 102: warren.v1.ForwardStart
-	(*LogSelection)(nil),             // 103: warren.v1.LogSelection
-	(*UpgradeNodeRequest)(nil),       // 104: warren.v1.UpgradeNodeRequest
-	(*NodeUsage)(nil),                // 105: warren.v1.NodeUsage
-	(*NodeDisk)(nil),                 // 106: warren.v1.NodeDisk
-	(*PrunedImages)(nil),             // 107: warren.v1.PrunedImages
-	(*ProgramOutput)(nil),            // 108: warren.v1.ProgramOutput
-	(*CertificateStates)(nil),        // 109: warren.v1.CertificateStates
-	(*UpgradeNodeResponse)(nil),      // 110: warren.v1.UpgradeNodeResponse
-	(*ImageBlob)(nil),                // 111: warren.v1.ImageBlob
-	(BackupConsistency)(0),           // 112: warren.v1.BackupConsistency
-	(*LogLine)(nil),                  // 113: warren.v1.LogLine
-	(*ProgramInput)(nil),             // 114: warren.v1.ProgramInput
-	(SecretsOnNodes)(0),              // 115: warren.v1.SecretsOnNodes
-	(*OverlayPeer)(nil),              // 116: warren.v1.OverlayPeer
-	(*Ping)(nil),                     // 117: warren.v1.Ping
-	(*PublishedPort)(nil),            // 118: warren.v1.PublishedPort
-	(*NetworkAttachment)(nil),        // 119: warren.v1.NetworkAttachment
-	(*PortSpec)(nil),                 // 120: warren.v1.PortSpec
-	(*Route)(nil),                    // 121: warren.v1.Route
-	(*RevisionPorts)(nil),            // 122: warren.v1.RevisionPorts
-	(*TaskPort)(nil),                 // 123: warren.v1.TaskPort
+	(*RequestCounts)(nil),            // 90: warren.v1.RequestCounts
+	(*durationpb.Duration)(nil),      // 91: google.protobuf.Duration
+	(*TaskStatus)(nil),               // 92: warren.v1.TaskStatus
+	(*Task)(nil),                     // 93: warren.v1.Task
+	(*TaskSpec)(nil),                 // 94: warren.v1.TaskSpec
+	(*timestamppb.Timestamp)(nil),    // 95: google.protobuf.Timestamp
+	(*Reason)(nil),                   // 96: warren.v1.Reason
+	(*Volume)(nil),                   // 97: warren.v1.Volume
+	(*SharedFile)(nil),               // 98: warren.v1.SharedFile
+	(*IngressSettings)(nil),          // 99: warren.v1.IngressSettings
+	(*ExecStart)(nil),                // 100: warren.v1.ExecStart
+	(*AttachStart)(nil),              // 101: warren.v1.AttachStart
+	(*CopyToStart)(nil),              // 102: warren.v1.CopyToStart
+	(*ForwardStart)(nil),             // 103: warren.v1.ForwardStart
+	(*LogSelection)(nil),             // 104: warren.v1.LogSelection
+	(*UpgradeNodeRequest)(nil),       // 105: warren.v1.UpgradeNodeRequest
+	(*NodeUsage)(nil),                // 106: warren.v1.NodeUsage
+	(*NodeDisk)(nil),                 // 107: warren.v1.NodeDisk
+	(*PrunedImages)(nil),             // 108: warren.v1.PrunedImages
+	(*ProgramOutput)(nil),            // 109: warren.v1.ProgramOutput
+	(*CertificateStates)(nil),        // 110: warren.v1.CertificateStates
+	(*UpgradeNodeResponse)(nil),      // 111: warren.v1.UpgradeNodeResponse
+	(*ImageBlob)(nil),                // 112: warren.v1.ImageBlob
+	(BackupConsistency)(0),           // 113: warren.v1.BackupConsistency
+	(*LogLine)(nil),                  // 114: warren.v1.LogLine
+	(*ProgramInput)(nil),             // 115: warren.v1.ProgramInput
+	(SecretsOnNodes)(0),              // 116: warren.v1.SecretsOnNodes
+	(*OverlayPeer)(nil),              // 117: warren.v1.OverlayPeer
+	(*Ping)(nil),                     // 118: warren.v1.Ping
+	(*PublishedPort)(nil),            // 119: warren.v1.PublishedPort
+	(*NetworkAttachment)(nil),        // 120: warren.v1.NetworkAttachment
+	(*PortSpec)(nil),                 // 121: warren.v1.PortSpec
+	(*Route)(nil),                    // 122: warren.v1.Route
+	(*RevisionPorts)(nil),            // 123: warren.v1.RevisionPorts
+	(*TaskPort)(nil),                 // 124: warren.v1.TaskPort
 }
 var file_warren_v1_session_proto_depIdxs = []int32{
 	3,   // 0: warren.v1.AttendRequest.hello:type_name -> warren.v1.Hello
@@ -7177,133 +7206,134 @@ var file_warren_v1_session_proto_depIdxs = []int32{
 	13,  // 8: warren.v1.AttendRequest.kept_output:type_name -> warren.v1.KeptOutput
 	16,  // 9: warren.v1.AttendRequest.held_images:type_name -> warren.v1.HeldImages
 	6,   // 10: warren.v1.AttendRequest.watched_nodes:type_name -> warren.v1.WatchedNodes
-	4,   // 11: warren.v1.AttendResponse.welcome:type_name -> warren.v1.Welcome
-	5,   // 12: warren.v1.AttendResponse.heartbeat:type_name -> warren.v1.Heartbeat
-	11,  // 13: warren.v1.AttendResponse.assignments:type_name -> warren.v1.Assignments
-	38,  // 14: warren.v1.AttendResponse.open_stream:type_name -> warren.v1.OpenStream
-	61,  // 15: warren.v1.AttendResponse.close_stream:type_name -> warren.v1.CloseStream
-	74,  // 16: warren.v1.AttendResponse.directory:type_name -> warren.v1.Directory
-	77,  // 17: warren.v1.AttendResponse.network:type_name -> warren.v1.NetworkConfig
-	78,  // 18: warren.v1.AttendResponse.peers:type_name -> warren.v1.Peers
-	80,  // 19: warren.v1.AttendResponse.endpoints:type_name -> warren.v1.Endpoints
-	33,  // 20: warren.v1.AttendResponse.secrets:type_name -> warren.v1.SecretValues
-	30,  // 21: warren.v1.AttendResponse.delete_volumes:type_name -> warren.v1.DeleteVolumes
-	35,  // 22: warren.v1.AttendResponse.shared_files:type_name -> warren.v1.SharedFiles
-	15,  // 23: warren.v1.AttendResponse.removed_services:type_name -> warren.v1.RemovedServices
-	19,  // 24: warren.v1.AttendResponse.keep_images:type_name -> warren.v1.KeepImages
-	88,  // 25: warren.v1.Hello.facts:type_name -> warren.v1.NodeFacts
-	90,  // 26: warren.v1.Welcome.heartbeat_interval:type_name -> google.protobuf.Duration
-	90,  // 27: warren.v1.Heartbeat.interval:type_name -> google.protobuf.Duration
-	7,   // 28: warren.v1.WatchedNodes.nodes:type_name -> warren.v1.WatchedNode
-	10,  // 29: warren.v1.StatusReport.tasks:type_name -> warren.v1.TaskReport
-	91,  // 30: warren.v1.TaskReport.status:type_name -> warren.v1.TaskStatus
-	12,  // 31: warren.v1.Assignments.tasks:type_name -> warren.v1.Assignment
-	92,  // 32: warren.v1.Assignment.task:type_name -> warren.v1.Task
-	93,  // 33: warren.v1.Assignment.spec:type_name -> warren.v1.TaskSpec
-	85,  // 34: warren.v1.Assignment.secret_versions:type_name -> warren.v1.Assignment.SecretVersionsEntry
-	86,  // 35: warren.v1.Assignment.volumes:type_name -> warren.v1.Assignment.VolumesEntry
-	87,  // 36: warren.v1.Assignment.service_labels:type_name -> warren.v1.Assignment.ServiceLabelsEntry
-	14,  // 37: warren.v1.KeptOutput.services:type_name -> warren.v1.KeptService
-	94,  // 38: warren.v1.KeptService.removed_at:type_name -> google.protobuf.Timestamp
-	18,  // 39: warren.v1.HeldImages.images:type_name -> warren.v1.HeldImage
-	17,  // 40: warren.v1.HeldImages.missing:type_name -> warren.v1.MissingImage
-	95,  // 41: warren.v1.MissingImage.reason:type_name -> warren.v1.Reason
-	20,  // 42: warren.v1.KeepImages.images:type_name -> warren.v1.KeepImage
-	22,  // 43: warren.v1.LocateImageRequest.start:type_name -> warren.v1.LocateStart
-	23,  // 44: warren.v1.LocateImageRequest.locate:type_name -> warren.v1.LocateBlob
-	24,  // 45: warren.v1.LocateImageRequest.progress:type_name -> warren.v1.BlobProgress
-	26,  // 46: warren.v1.LocateImageRequest.received:type_name -> warren.v1.BlobReceived
-	0,   // 47: warren.v1.LocateBlob.failure:type_name -> warren.v1.BlobFailure
-	25,  // 48: warren.v1.BlobProgress.blobs:type_name -> warren.v1.BlobOffset
-	28,  // 49: warren.v1.LocateImageResponse.source:type_name -> warren.v1.BlobSource
-	96,  // 50: warren.v1.VolumeReport.volumes:type_name -> warren.v1.Volume
-	34,  // 51: warren.v1.SecretValues.values:type_name -> warren.v1.SecretValue
-	97,  // 52: warren.v1.SharedFiles.files:type_name -> warren.v1.SharedFile
-	98,  // 53: warren.v1.SharedFiles.settings:type_name -> warren.v1.IngressSettings
-	57,  // 54: warren.v1.OpenStream.logs:type_name -> warren.v1.LogsPurpose
-	52,  // 55: warren.v1.OpenStream.peers:type_name -> warren.v1.PeersPurpose
-	53,  // 56: warren.v1.OpenStream.ping:type_name -> warren.v1.PingPurpose
-	54,  // 57: warren.v1.OpenStream.usage:type_name -> warren.v1.UsagePurpose
-	55,  // 58: warren.v1.OpenStream.disk:type_name -> warren.v1.DiskPurpose
-	56,  // 59: warren.v1.OpenStream.prune:type_name -> warren.v1.PrunePurpose
-	49,  // 60: warren.v1.OpenStream.volume_sizes:type_name -> warren.v1.VolumeSizesPurpose
-	50,  // 61: warren.v1.OpenStream.read_volume:type_name -> warren.v1.ReadVolumePurpose
-	51,  // 62: warren.v1.OpenStream.write_volume:type_name -> warren.v1.WriteVolumePurpose
-	48,  // 63: warren.v1.OpenStream.find_paths:type_name -> warren.v1.FindPathsPurpose
-	43,  // 64: warren.v1.OpenStream.exec:type_name -> warren.v1.ExecPurpose
-	44,  // 65: warren.v1.OpenStream.attach:type_name -> warren.v1.AttachPurpose
-	45,  // 66: warren.v1.OpenStream.read_files:type_name -> warren.v1.ReadFilesPurpose
-	46,  // 67: warren.v1.OpenStream.write_files:type_name -> warren.v1.WriteFilesPurpose
-	47,  // 68: warren.v1.OpenStream.forward:type_name -> warren.v1.ForwardPurpose
-	58,  // 69: warren.v1.OpenStream.certificates:type_name -> warren.v1.CertificatesPurpose
-	59,  // 70: warren.v1.OpenStream.renew_certificate:type_name -> warren.v1.RenewCertificatePurpose
-	60,  // 71: warren.v1.OpenStream.upgrade:type_name -> warren.v1.UpgradePurpose
-	39,  // 72: warren.v1.OpenStream.check_blobs:type_name -> warren.v1.CheckBlobsPurpose
-	40,  // 73: warren.v1.OpenStream.read_blob:type_name -> warren.v1.ReadBlobPurpose
-	41,  // 74: warren.v1.OpenStream.write_blob:type_name -> warren.v1.WriteBlobPurpose
-	42,  // 75: warren.v1.OpenStream.store_manifest:type_name -> warren.v1.StoreManifestPurpose
-	99,  // 76: warren.v1.ExecPurpose.start:type_name -> warren.v1.ExecStart
-	100, // 77: warren.v1.AttachPurpose.start:type_name -> warren.v1.AttachStart
-	101, // 78: warren.v1.WriteFilesPurpose.start:type_name -> warren.v1.CopyToStart
-	102, // 79: warren.v1.ForwardPurpose.start:type_name -> warren.v1.ForwardStart
-	96,  // 80: warren.v1.WriteVolumePurpose.volume:type_name -> warren.v1.Volume
-	90,  // 81: warren.v1.UsagePurpose.interval:type_name -> google.protobuf.Duration
-	103, // 82: warren.v1.LogsPurpose.selection:type_name -> warren.v1.LogSelection
-	104, // 83: warren.v1.UpgradePurpose.request:type_name -> warren.v1.UpgradeNodeRequest
-	72,  // 84: warren.v1.RelayRequest.logs:type_name -> warren.v1.LogBatch
-	75,  // 85: warren.v1.RelayRequest.peers:type_name -> warren.v1.PeerList
-	76,  // 86: warren.v1.RelayRequest.pings:type_name -> warren.v1.PingList
-	105, // 87: warren.v1.RelayRequest.usage:type_name -> warren.v1.NodeUsage
-	106, // 88: warren.v1.RelayRequest.disk:type_name -> warren.v1.NodeDisk
-	107, // 89: warren.v1.RelayRequest.pruned:type_name -> warren.v1.PrunedImages
-	69,  // 90: warren.v1.RelayRequest.volume_sizes:type_name -> warren.v1.VolumeSizes
-	71,  // 91: warren.v1.RelayRequest.volume_data:type_name -> warren.v1.VolumeData
-	68,  // 92: warren.v1.RelayRequest.missing_paths:type_name -> warren.v1.MissingPaths
-	108, // 93: warren.v1.RelayRequest.program:type_name -> warren.v1.ProgramOutput
-	66,  // 94: warren.v1.RelayRequest.files:type_name -> warren.v1.FilesData
-	67,  // 95: warren.v1.RelayRequest.port:type_name -> warren.v1.PortData
-	109, // 96: warren.v1.RelayRequest.certificates:type_name -> warren.v1.CertificateStates
-	110, // 97: warren.v1.RelayRequest.upgrade:type_name -> warren.v1.UpgradeNodeResponse
-	63,  // 98: warren.v1.RelayRequest.blob:type_name -> warren.v1.BlobData
-	64,  // 99: warren.v1.RelayRequest.blobs:type_name -> warren.v1.BlobList
-	65,  // 100: warren.v1.RelayRequest.stored_manifest:type_name -> warren.v1.StoredManifest
-	111, // 101: warren.v1.BlobList.blobs:type_name -> warren.v1.ImageBlob
-	111, // 102: warren.v1.StoredManifest.blobs:type_name -> warren.v1.ImageBlob
-	70,  // 103: warren.v1.VolumeSizes.volumes:type_name -> warren.v1.VolumeSize
-	112, // 104: warren.v1.VolumeData.consistency:type_name -> warren.v1.BackupConsistency
-	113, // 105: warren.v1.LogBatch.lines:type_name -> warren.v1.LogLine
-	114, // 106: warren.v1.RelayResponse.input:type_name -> warren.v1.ProgramInput
-	115, // 107: warren.v1.Directory.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
-	116, // 108: warren.v1.PeerList.peers:type_name -> warren.v1.OverlayPeer
-	117, // 109: warren.v1.PingList.pings:type_name -> warren.v1.Ping
-	90,  // 110: warren.v1.NetworkConfig.key_life:type_name -> google.protobuf.Duration
-	79,  // 111: warren.v1.Peers.peers:type_name -> warren.v1.Peer
-	81,  // 112: warren.v1.Endpoints.services:type_name -> warren.v1.ServiceFront
-	83,  // 113: warren.v1.Endpoints.tasks:type_name -> warren.v1.TaskEndpoint
-	118, // 114: warren.v1.ServiceFront.ports:type_name -> warren.v1.PublishedPort
-	119, // 115: warren.v1.ServiceFront.networks:type_name -> warren.v1.NetworkAttachment
-	82,  // 116: warren.v1.ServiceFront.shares:type_name -> warren.v1.RevisionShare
-	120, // 117: warren.v1.ServiceFront.host_ports:type_name -> warren.v1.PortSpec
-	118, // 118: warren.v1.ServiceFront.address_ports:type_name -> warren.v1.PublishedPort
-	121, // 119: warren.v1.ServiceFront.routes:type_name -> warren.v1.Route
-	122, // 120: warren.v1.ServiceFront.revision_ports:type_name -> warren.v1.RevisionPorts
-	123, // 121: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
-	96,  // 122: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
-	1,   // 123: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
-	62,  // 124: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
-	31,  // 125: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
-	21,  // 126: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
-	36,  // 127: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
-	2,   // 128: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
-	73,  // 129: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
-	32,  // 130: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
-	27,  // 131: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
-	37,  // 132: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
-	128, // [128:133] is the sub-list for method output_type
-	123, // [123:128] is the sub-list for method input_type
-	123, // [123:123] is the sub-list for extension type_name
-	123, // [123:123] is the sub-list for extension extendee
-	0,   // [0:123] is the sub-list for field type_name
+	90,  // 11: warren.v1.AttendRequest.requests:type_name -> warren.v1.RequestCounts
+	4,   // 12: warren.v1.AttendResponse.welcome:type_name -> warren.v1.Welcome
+	5,   // 13: warren.v1.AttendResponse.heartbeat:type_name -> warren.v1.Heartbeat
+	11,  // 14: warren.v1.AttendResponse.assignments:type_name -> warren.v1.Assignments
+	38,  // 15: warren.v1.AttendResponse.open_stream:type_name -> warren.v1.OpenStream
+	61,  // 16: warren.v1.AttendResponse.close_stream:type_name -> warren.v1.CloseStream
+	74,  // 17: warren.v1.AttendResponse.directory:type_name -> warren.v1.Directory
+	77,  // 18: warren.v1.AttendResponse.network:type_name -> warren.v1.NetworkConfig
+	78,  // 19: warren.v1.AttendResponse.peers:type_name -> warren.v1.Peers
+	80,  // 20: warren.v1.AttendResponse.endpoints:type_name -> warren.v1.Endpoints
+	33,  // 21: warren.v1.AttendResponse.secrets:type_name -> warren.v1.SecretValues
+	30,  // 22: warren.v1.AttendResponse.delete_volumes:type_name -> warren.v1.DeleteVolumes
+	35,  // 23: warren.v1.AttendResponse.shared_files:type_name -> warren.v1.SharedFiles
+	15,  // 24: warren.v1.AttendResponse.removed_services:type_name -> warren.v1.RemovedServices
+	19,  // 25: warren.v1.AttendResponse.keep_images:type_name -> warren.v1.KeepImages
+	88,  // 26: warren.v1.Hello.facts:type_name -> warren.v1.NodeFacts
+	91,  // 27: warren.v1.Welcome.heartbeat_interval:type_name -> google.protobuf.Duration
+	91,  // 28: warren.v1.Heartbeat.interval:type_name -> google.protobuf.Duration
+	7,   // 29: warren.v1.WatchedNodes.nodes:type_name -> warren.v1.WatchedNode
+	10,  // 30: warren.v1.StatusReport.tasks:type_name -> warren.v1.TaskReport
+	92,  // 31: warren.v1.TaskReport.status:type_name -> warren.v1.TaskStatus
+	12,  // 32: warren.v1.Assignments.tasks:type_name -> warren.v1.Assignment
+	93,  // 33: warren.v1.Assignment.task:type_name -> warren.v1.Task
+	94,  // 34: warren.v1.Assignment.spec:type_name -> warren.v1.TaskSpec
+	85,  // 35: warren.v1.Assignment.secret_versions:type_name -> warren.v1.Assignment.SecretVersionsEntry
+	86,  // 36: warren.v1.Assignment.volumes:type_name -> warren.v1.Assignment.VolumesEntry
+	87,  // 37: warren.v1.Assignment.service_labels:type_name -> warren.v1.Assignment.ServiceLabelsEntry
+	14,  // 38: warren.v1.KeptOutput.services:type_name -> warren.v1.KeptService
+	95,  // 39: warren.v1.KeptService.removed_at:type_name -> google.protobuf.Timestamp
+	18,  // 40: warren.v1.HeldImages.images:type_name -> warren.v1.HeldImage
+	17,  // 41: warren.v1.HeldImages.missing:type_name -> warren.v1.MissingImage
+	96,  // 42: warren.v1.MissingImage.reason:type_name -> warren.v1.Reason
+	20,  // 43: warren.v1.KeepImages.images:type_name -> warren.v1.KeepImage
+	22,  // 44: warren.v1.LocateImageRequest.start:type_name -> warren.v1.LocateStart
+	23,  // 45: warren.v1.LocateImageRequest.locate:type_name -> warren.v1.LocateBlob
+	24,  // 46: warren.v1.LocateImageRequest.progress:type_name -> warren.v1.BlobProgress
+	26,  // 47: warren.v1.LocateImageRequest.received:type_name -> warren.v1.BlobReceived
+	0,   // 48: warren.v1.LocateBlob.failure:type_name -> warren.v1.BlobFailure
+	25,  // 49: warren.v1.BlobProgress.blobs:type_name -> warren.v1.BlobOffset
+	28,  // 50: warren.v1.LocateImageResponse.source:type_name -> warren.v1.BlobSource
+	97,  // 51: warren.v1.VolumeReport.volumes:type_name -> warren.v1.Volume
+	34,  // 52: warren.v1.SecretValues.values:type_name -> warren.v1.SecretValue
+	98,  // 53: warren.v1.SharedFiles.files:type_name -> warren.v1.SharedFile
+	99,  // 54: warren.v1.SharedFiles.settings:type_name -> warren.v1.IngressSettings
+	57,  // 55: warren.v1.OpenStream.logs:type_name -> warren.v1.LogsPurpose
+	52,  // 56: warren.v1.OpenStream.peers:type_name -> warren.v1.PeersPurpose
+	53,  // 57: warren.v1.OpenStream.ping:type_name -> warren.v1.PingPurpose
+	54,  // 58: warren.v1.OpenStream.usage:type_name -> warren.v1.UsagePurpose
+	55,  // 59: warren.v1.OpenStream.disk:type_name -> warren.v1.DiskPurpose
+	56,  // 60: warren.v1.OpenStream.prune:type_name -> warren.v1.PrunePurpose
+	49,  // 61: warren.v1.OpenStream.volume_sizes:type_name -> warren.v1.VolumeSizesPurpose
+	50,  // 62: warren.v1.OpenStream.read_volume:type_name -> warren.v1.ReadVolumePurpose
+	51,  // 63: warren.v1.OpenStream.write_volume:type_name -> warren.v1.WriteVolumePurpose
+	48,  // 64: warren.v1.OpenStream.find_paths:type_name -> warren.v1.FindPathsPurpose
+	43,  // 65: warren.v1.OpenStream.exec:type_name -> warren.v1.ExecPurpose
+	44,  // 66: warren.v1.OpenStream.attach:type_name -> warren.v1.AttachPurpose
+	45,  // 67: warren.v1.OpenStream.read_files:type_name -> warren.v1.ReadFilesPurpose
+	46,  // 68: warren.v1.OpenStream.write_files:type_name -> warren.v1.WriteFilesPurpose
+	47,  // 69: warren.v1.OpenStream.forward:type_name -> warren.v1.ForwardPurpose
+	58,  // 70: warren.v1.OpenStream.certificates:type_name -> warren.v1.CertificatesPurpose
+	59,  // 71: warren.v1.OpenStream.renew_certificate:type_name -> warren.v1.RenewCertificatePurpose
+	60,  // 72: warren.v1.OpenStream.upgrade:type_name -> warren.v1.UpgradePurpose
+	39,  // 73: warren.v1.OpenStream.check_blobs:type_name -> warren.v1.CheckBlobsPurpose
+	40,  // 74: warren.v1.OpenStream.read_blob:type_name -> warren.v1.ReadBlobPurpose
+	41,  // 75: warren.v1.OpenStream.write_blob:type_name -> warren.v1.WriteBlobPurpose
+	42,  // 76: warren.v1.OpenStream.store_manifest:type_name -> warren.v1.StoreManifestPurpose
+	100, // 77: warren.v1.ExecPurpose.start:type_name -> warren.v1.ExecStart
+	101, // 78: warren.v1.AttachPurpose.start:type_name -> warren.v1.AttachStart
+	102, // 79: warren.v1.WriteFilesPurpose.start:type_name -> warren.v1.CopyToStart
+	103, // 80: warren.v1.ForwardPurpose.start:type_name -> warren.v1.ForwardStart
+	97,  // 81: warren.v1.WriteVolumePurpose.volume:type_name -> warren.v1.Volume
+	91,  // 82: warren.v1.UsagePurpose.interval:type_name -> google.protobuf.Duration
+	104, // 83: warren.v1.LogsPurpose.selection:type_name -> warren.v1.LogSelection
+	105, // 84: warren.v1.UpgradePurpose.request:type_name -> warren.v1.UpgradeNodeRequest
+	72,  // 85: warren.v1.RelayRequest.logs:type_name -> warren.v1.LogBatch
+	75,  // 86: warren.v1.RelayRequest.peers:type_name -> warren.v1.PeerList
+	76,  // 87: warren.v1.RelayRequest.pings:type_name -> warren.v1.PingList
+	106, // 88: warren.v1.RelayRequest.usage:type_name -> warren.v1.NodeUsage
+	107, // 89: warren.v1.RelayRequest.disk:type_name -> warren.v1.NodeDisk
+	108, // 90: warren.v1.RelayRequest.pruned:type_name -> warren.v1.PrunedImages
+	69,  // 91: warren.v1.RelayRequest.volume_sizes:type_name -> warren.v1.VolumeSizes
+	71,  // 92: warren.v1.RelayRequest.volume_data:type_name -> warren.v1.VolumeData
+	68,  // 93: warren.v1.RelayRequest.missing_paths:type_name -> warren.v1.MissingPaths
+	109, // 94: warren.v1.RelayRequest.program:type_name -> warren.v1.ProgramOutput
+	66,  // 95: warren.v1.RelayRequest.files:type_name -> warren.v1.FilesData
+	67,  // 96: warren.v1.RelayRequest.port:type_name -> warren.v1.PortData
+	110, // 97: warren.v1.RelayRequest.certificates:type_name -> warren.v1.CertificateStates
+	111, // 98: warren.v1.RelayRequest.upgrade:type_name -> warren.v1.UpgradeNodeResponse
+	63,  // 99: warren.v1.RelayRequest.blob:type_name -> warren.v1.BlobData
+	64,  // 100: warren.v1.RelayRequest.blobs:type_name -> warren.v1.BlobList
+	65,  // 101: warren.v1.RelayRequest.stored_manifest:type_name -> warren.v1.StoredManifest
+	112, // 102: warren.v1.BlobList.blobs:type_name -> warren.v1.ImageBlob
+	112, // 103: warren.v1.StoredManifest.blobs:type_name -> warren.v1.ImageBlob
+	70,  // 104: warren.v1.VolumeSizes.volumes:type_name -> warren.v1.VolumeSize
+	113, // 105: warren.v1.VolumeData.consistency:type_name -> warren.v1.BackupConsistency
+	114, // 106: warren.v1.LogBatch.lines:type_name -> warren.v1.LogLine
+	115, // 107: warren.v1.RelayResponse.input:type_name -> warren.v1.ProgramInput
+	116, // 108: warren.v1.Directory.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
+	117, // 109: warren.v1.PeerList.peers:type_name -> warren.v1.OverlayPeer
+	118, // 110: warren.v1.PingList.pings:type_name -> warren.v1.Ping
+	91,  // 111: warren.v1.NetworkConfig.key_life:type_name -> google.protobuf.Duration
+	79,  // 112: warren.v1.Peers.peers:type_name -> warren.v1.Peer
+	81,  // 113: warren.v1.Endpoints.services:type_name -> warren.v1.ServiceFront
+	83,  // 114: warren.v1.Endpoints.tasks:type_name -> warren.v1.TaskEndpoint
+	119, // 115: warren.v1.ServiceFront.ports:type_name -> warren.v1.PublishedPort
+	120, // 116: warren.v1.ServiceFront.networks:type_name -> warren.v1.NetworkAttachment
+	82,  // 117: warren.v1.ServiceFront.shares:type_name -> warren.v1.RevisionShare
+	121, // 118: warren.v1.ServiceFront.host_ports:type_name -> warren.v1.PortSpec
+	119, // 119: warren.v1.ServiceFront.address_ports:type_name -> warren.v1.PublishedPort
+	122, // 120: warren.v1.ServiceFront.routes:type_name -> warren.v1.Route
+	123, // 121: warren.v1.ServiceFront.revision_ports:type_name -> warren.v1.RevisionPorts
+	124, // 122: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
+	97,  // 123: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
+	1,   // 124: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
+	62,  // 125: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
+	31,  // 126: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
+	21,  // 127: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
+	36,  // 128: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
+	2,   // 129: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
+	73,  // 130: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
+	32,  // 131: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
+	27,  // 132: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
+	37,  // 133: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
+	129, // [129:134] is the sub-list for method output_type
+	124, // [124:129] is the sub-list for method input_type
+	124, // [124:124] is the sub-list for extension type_name
+	124, // [124:124] is the sub-list for extension extendee
+	0,   // [0:124] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_session_proto_init() }
@@ -7313,6 +7343,7 @@ func file_warren_v1_session_proto_init() {
 	}
 	file_warren_v1_access_proto_init()
 	file_warren_v1_cluster_proto_init()
+	file_warren_v1_comparison_proto_init()
 	file_warren_v1_container_proto_init()
 	file_warren_v1_exec_proto_init()
 	file_warren_v1_image_proto_init()
@@ -7338,6 +7369,7 @@ func file_warren_v1_session_proto_init() {
 		(*AttendRequest_KeptOutput)(nil),
 		(*AttendRequest_HeldImages)(nil),
 		(*AttendRequest_WatchedNodes)(nil),
+		(*AttendRequest_Requests)(nil),
 	}
 	file_warren_v1_session_proto_msgTypes[1].OneofWrappers = []any{
 		(*AttendResponse_Welcome)(nil),

@@ -679,7 +679,9 @@ type DeployStackRequest struct {
 	Part bool `protobuf:"varint,8,opt,name=part,proto3" json:"part,omitempty"`
 	// The versions of services that the caller has read, by name. Fails with `aborted` if a user has
 	// changed one of these services since then.
-	Versions      map[string]uint64 `protobuf:"bytes,9,rep,name=versions,proto3" json:"versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Versions map[string]uint64 `protobuf:"bytes,9,rep,name=versions,proto3" json:"versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// The same as in UpdateServiceRequest, for all services of the deploy.
+	Overrides     *RolloutOverrides `protobuf:"bytes,10,opt,name=overrides,proto3" json:"overrides,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -773,6 +775,13 @@ func (x *DeployStackRequest) GetPart() bool {
 func (x *DeployStackRequest) GetVersions() map[string]uint64 {
 	if x != nil {
 		return x.Versions
+	}
+	return nil
+}
+
+func (x *DeployStackRequest) GetOverrides() *RolloutOverrides {
+	if x != nil {
+		return x.Overrides
 	}
 	return nil
 }
@@ -1687,7 +1696,7 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x06action\x18\x03 \x01(\x0e2\x16.warren.v1.StackActionR\x06action\x12.\n" +
 	"\x06before\x18\x04 \x01(\v2\x16.warren.v1.ServiceSpecR\x06before\x12,\n" +
 	"\x05after\x18\x05 \x01(\v2\x16.warren.v1.ServiceSpecR\x05after\x12%\n" +
-	"\x0ereplaces_tasks\x18\x06 \x01(\bR\rreplacesTasks\"\xf9\x03\n" +
+	"\x0ereplaces_tasks\x18\x06 \x01(\bR\rreplacesTasks\"\xb4\x04\n" +
 	"\x12DeployStackRequest\x122\n" +
 	"\x04name\x18\x01 \x01(\tB\x1e\xbaH\x1br\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$R\x04name\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.warren.v1.StackSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x14\n" +
@@ -1697,7 +1706,9 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\rsecret_values\x18\x06 \x03(\fB\x14\xbaH\x0e\x92\x01\v\x10\xe8\a\"\x06z\x04\x18\x80\xc0>\x80\x01\x01R\fsecretValues\x12I\n" +
 	"\rvalue_digests\x18\a \x03(\v2\x16.warren.v1.ValueDigestB\f\xbaH\x06\x92\x01\x03\x10\xe8\a\x80\x01\x01R\fvalueDigests\x12\x12\n" +
 	"\x04part\x18\b \x01(\bR\x04part\x12R\n" +
-	"\bversions\x18\t \x03(\v2+.warren.v1.DeployStackRequest.VersionsEntryB\t\xbaH\x06\x9a\x01\x03\x10\xe8\aR\bversions\x1a;\n" +
+	"\bversions\x18\t \x03(\v2+.warren.v1.DeployStackRequest.VersionsEntryB\t\xbaH\x06\x9a\x01\x03\x10\xe8\aR\bversions\x129\n" +
+	"\toverrides\x18\n" +
+	" \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\x1a;\n" +
 	"\rVersionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"P\n" +
@@ -1839,7 +1850,8 @@ var file_warren_v1_stack_proto_goTypes = []any{
 	(*SecretSpec)(nil),               // 32: warren.v1.SecretSpec
 	(*ServiceEntry)(nil),             // 33: warren.v1.ServiceEntry
 	(*StackQuota)(nil),               // 34: warren.v1.StackQuota
-	(SecretKind)(0),                  // 35: warren.v1.SecretKind
+	(*RolloutOverrides)(nil),         // 35: warren.v1.RolloutOverrides
+	(SecretKind)(0),                  // 36: warren.v1.SecretKind
 }
 var file_warren_v1_stack_proto_depIdxs = []int32{
 	27, // 0: warren.v1.Stack.meta:type_name -> warren.v1.Meta
@@ -1863,38 +1875,39 @@ var file_warren_v1_stack_proto_depIdxs = []int32{
 	4,  // 18: warren.v1.DeployStackRequest.spec:type_name -> warren.v1.StackSpec
 	9,  // 19: warren.v1.DeployStackRequest.value_digests:type_name -> warren.v1.ValueDigest
 	26, // 20: warren.v1.DeployStackRequest.versions:type_name -> warren.v1.DeployStackRequest.VersionsEntry
-	2,  // 21: warren.v1.DeployStackResponse.stack:type_name -> warren.v1.Stack
-	7,  // 22: warren.v1.DeployStackResponse.changes:type_name -> warren.v1.StackChange
-	35, // 23: warren.v1.UploadStackValueRequest.kind:type_name -> warren.v1.SecretKind
-	2,  // 24: warren.v1.RollBackStackResponse.stack:type_name -> warren.v1.Stack
-	7,  // 25: warren.v1.RollBackStackResponse.changes:type_name -> warren.v1.StackChange
-	2,  // 26: warren.v1.DeleteStackResponse.stack:type_name -> warren.v1.Stack
-	6,  // 27: warren.v1.ListStacksResponse.stacks:type_name -> warren.v1.StackEntry
-	6,  // 28: warren.v1.GetStackResponse.entry:type_name -> warren.v1.StackEntry
-	3,  // 29: warren.v1.GetStackResponse.deploy:type_name -> warren.v1.StackDeploy
-	3,  // 30: warren.v1.ListStackDeploysResponse.deploys:type_name -> warren.v1.StackDeploy
-	33, // 31: warren.v1.WatchStackResponse.services:type_name -> warren.v1.ServiceEntry
-	8,  // 32: warren.v1.StackService.DeployStack:input_type -> warren.v1.DeployStackRequest
-	11, // 33: warren.v1.StackService.UploadStackValue:input_type -> warren.v1.UploadStackValueRequest
-	13, // 34: warren.v1.StackService.RollBackStack:input_type -> warren.v1.RollBackStackRequest
-	15, // 35: warren.v1.StackService.DeleteStack:input_type -> warren.v1.DeleteStackRequest
-	17, // 36: warren.v1.StackService.ListStacks:input_type -> warren.v1.ListStacksRequest
-	19, // 37: warren.v1.StackService.GetStack:input_type -> warren.v1.GetStackRequest
-	21, // 38: warren.v1.StackService.ListStackDeploys:input_type -> warren.v1.ListStackDeploysRequest
-	23, // 39: warren.v1.StackService.WatchStack:input_type -> warren.v1.WatchStackRequest
-	10, // 40: warren.v1.StackService.DeployStack:output_type -> warren.v1.DeployStackResponse
-	12, // 41: warren.v1.StackService.UploadStackValue:output_type -> warren.v1.UploadStackValueResponse
-	14, // 42: warren.v1.StackService.RollBackStack:output_type -> warren.v1.RollBackStackResponse
-	16, // 43: warren.v1.StackService.DeleteStack:output_type -> warren.v1.DeleteStackResponse
-	18, // 44: warren.v1.StackService.ListStacks:output_type -> warren.v1.ListStacksResponse
-	20, // 45: warren.v1.StackService.GetStack:output_type -> warren.v1.GetStackResponse
-	22, // 46: warren.v1.StackService.ListStackDeploys:output_type -> warren.v1.ListStackDeploysResponse
-	24, // 47: warren.v1.StackService.WatchStack:output_type -> warren.v1.WatchStackResponse
-	40, // [40:48] is the sub-list for method output_type
-	32, // [32:40] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	35, // 21: warren.v1.DeployStackRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	2,  // 22: warren.v1.DeployStackResponse.stack:type_name -> warren.v1.Stack
+	7,  // 23: warren.v1.DeployStackResponse.changes:type_name -> warren.v1.StackChange
+	36, // 24: warren.v1.UploadStackValueRequest.kind:type_name -> warren.v1.SecretKind
+	2,  // 25: warren.v1.RollBackStackResponse.stack:type_name -> warren.v1.Stack
+	7,  // 26: warren.v1.RollBackStackResponse.changes:type_name -> warren.v1.StackChange
+	2,  // 27: warren.v1.DeleteStackResponse.stack:type_name -> warren.v1.Stack
+	6,  // 28: warren.v1.ListStacksResponse.stacks:type_name -> warren.v1.StackEntry
+	6,  // 29: warren.v1.GetStackResponse.entry:type_name -> warren.v1.StackEntry
+	3,  // 30: warren.v1.GetStackResponse.deploy:type_name -> warren.v1.StackDeploy
+	3,  // 31: warren.v1.ListStackDeploysResponse.deploys:type_name -> warren.v1.StackDeploy
+	33, // 32: warren.v1.WatchStackResponse.services:type_name -> warren.v1.ServiceEntry
+	8,  // 33: warren.v1.StackService.DeployStack:input_type -> warren.v1.DeployStackRequest
+	11, // 34: warren.v1.StackService.UploadStackValue:input_type -> warren.v1.UploadStackValueRequest
+	13, // 35: warren.v1.StackService.RollBackStack:input_type -> warren.v1.RollBackStackRequest
+	15, // 36: warren.v1.StackService.DeleteStack:input_type -> warren.v1.DeleteStackRequest
+	17, // 37: warren.v1.StackService.ListStacks:input_type -> warren.v1.ListStacksRequest
+	19, // 38: warren.v1.StackService.GetStack:input_type -> warren.v1.GetStackRequest
+	21, // 39: warren.v1.StackService.ListStackDeploys:input_type -> warren.v1.ListStackDeploysRequest
+	23, // 40: warren.v1.StackService.WatchStack:input_type -> warren.v1.WatchStackRequest
+	10, // 41: warren.v1.StackService.DeployStack:output_type -> warren.v1.DeployStackResponse
+	12, // 42: warren.v1.StackService.UploadStackValue:output_type -> warren.v1.UploadStackValueResponse
+	14, // 43: warren.v1.StackService.RollBackStack:output_type -> warren.v1.RollBackStackResponse
+	16, // 44: warren.v1.StackService.DeleteStack:output_type -> warren.v1.DeleteStackResponse
+	18, // 45: warren.v1.StackService.ListStacks:output_type -> warren.v1.ListStacksResponse
+	20, // 46: warren.v1.StackService.GetStack:output_type -> warren.v1.GetStackResponse
+	22, // 47: warren.v1.StackService.ListStackDeploys:output_type -> warren.v1.ListStackDeploysResponse
+	24, // 48: warren.v1.StackService.WatchStack:output_type -> warren.v1.WatchStackResponse
+	41, // [41:49] is the sub-list for method output_type
+	33, // [33:41] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_stack_proto_init() }

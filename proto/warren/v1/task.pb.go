@@ -254,7 +254,10 @@ type Task struct {
 	Displaced bool `protobuf:"varint,9,opt,name=displaced,proto3" json:"displaced,omitempty"`
 	// The trace of the write that last changed the service before the task was created, as a W3C
 	// traceparent. Empty if this write was not traced.
-	Trace         string `protobuf:"bytes,10,opt,name=trace,proto3" json:"trace,omitempty"`
+	Trace string `protobuf:"bytes,10,opt,name=trace,proto3" json:"trace,omitempty"`
+	// The node prepares the task, but does not start its program, because the task that it replaces
+	// has not ended yet. The value only changes from true to false.
+	Held          bool `protobuf:"varint,11,opt,name=held,proto3" json:"held,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -359,6 +362,13 @@ func (x *Task) GetTrace() string {
 	return ""
 }
 
+func (x *Task) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
+}
+
 // What has been observed about a task: by the scheduler until the task has a node, then by the
 // agent of this node.
 type TaskStatus struct {
@@ -409,7 +419,9 @@ type TaskStatus struct {
 	LogError string `protobuf:"bytes,19,opt,name=log_error,json=logError,proto3" json:"log_error,omitempty"`
 	// The program accepts connections over IPv6 on all ports on which it accepts them over IPv4. Only
 	// such tasks receive connections over IPv6.
-	AcceptsIpv6   bool `protobuf:"varint,20,opt,name=accepts_ipv6,json=acceptsIpv6,proto3" json:"accepts_ipv6,omitempty"`
+	AcceptsIpv6 bool `protobuf:"varint,20,opt,name=accepts_ipv6,json=acceptsIpv6,proto3" json:"accepts_ipv6,omitempty"`
+	// The task is held, and the node has everything that it needs to start the program.
+	Prepared      bool `protobuf:"varint,21,opt,name=prepared,proto3" json:"prepared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -580,6 +592,13 @@ func (x *TaskStatus) GetLogError() string {
 func (x *TaskStatus) GetAcceptsIpv6() bool {
 	if x != nil {
 		return x.AcceptsIpv6
+	}
+	return false
+}
+
+func (x *TaskStatus) GetPrepared() bool {
+	if x != nil {
+		return x.Prepared
 	}
 	return false
 }
@@ -1062,7 +1081,7 @@ var File_warren_v1_task_proto protoreflect.FileDescriptor
 
 const file_warren_v1_task_proto_rawDesc = "" +
 	"\n" +
-	"\x14warren/v1/task.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/container.proto\x1a\x16warren/v1/health.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x16warren/v1/reason.proto\"\xcc\x02\n" +
+	"\x14warren/v1/task.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/container.proto\x1a\x16warren/v1/health.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x16warren/v1/reason.proto\"\xe0\x02\n" +
 	"\x04Task\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x1d\n" +
 	"\n" +
@@ -1075,7 +1094,8 @@ const file_warren_v1_task_proto_rawDesc = "" +
 	"\x06status\x18\b \x01(\v2\x15.warren.v1.TaskStatusR\x06status\x12\x1c\n" +
 	"\tdisplaced\x18\t \x01(\bR\tdisplaced\x12\x14\n" +
 	"\x05trace\x18\n" +
-	" \x01(\tR\x05trace\"\xfc\x05\n" +
+	" \x01(\tR\x05trace\x12\x12\n" +
+	"\x04held\x18\v \x01(\bR\x04held\"\x98\x06\n" +
 	"\n" +
 	"TaskStatus\x12*\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x14.warren.v1.TaskStateR\x05state\x12\x18\n" +
@@ -1099,7 +1119,8 @@ const file_warren_v1_task_proto_rawDesc = "" +
 	"\fexposed_port\x18\x11 \x01(\rB\t\xbaH\x06*\x04\x18\xff\xff\x03R\vexposedPort\x12\x18\n" +
 	"\adeleted\x18\x12 \x01(\bR\adeleted\x12\x1b\n" +
 	"\tlog_error\x18\x13 \x01(\tR\blogError\x12!\n" +
-	"\faccepts_ipv6\x18\x14 \x01(\bR\vacceptsIpv6\"\xfd\x01\n" +
+	"\faccepts_ipv6\x18\x14 \x01(\bR\vacceptsIpv6\x12\x1a\n" +
+	"\bprepared\x18\x15 \x01(\bR\bprepared\"\xfd\x01\n" +
 	"\bIncident\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12+\n" +
