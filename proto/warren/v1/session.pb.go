@@ -1712,8 +1712,11 @@ func (x *HeldImage) GetWhole() bool {
 // All images that the node must keep, although perhaps no task of it needs them. The node gets those
 // that it does not have. So the cluster has a second copy when a node or the registry is lost.
 type KeepImages struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Images        []*KeepImage           `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Images []*KeepImage           `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
+	// The images of tasks that wait, and that will probably run on this node, with the digest if it is
+	// known. The node pulls and unpacks them. It reports no errors: the tasks will do so.
+	Upcoming      []string `protobuf:"bytes,2,rep,name=upcoming,proto3" json:"upcoming,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1751,6 +1754,13 @@ func (*KeepImages) Descriptor() ([]byte, []int) {
 func (x *KeepImages) GetImages() []*KeepImage {
 	if x != nil {
 		return x.Images
+	}
+	return nil
+}
+
+func (x *KeepImages) GetUpcoming() []string {
+	if x != nil {
+		return x.Upcoming
 	}
 	return nil
 }
@@ -2831,6 +2841,7 @@ type OpenStream struct {
 	//	*OpenStream_ReadBlob
 	//	*OpenStream_WriteBlob
 	//	*OpenStream_StoreManifest
+	//	*OpenStream_TryTask
 	Purpose       isOpenStream_Purpose `protobuf_oneof:"purpose"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3078,6 +3089,15 @@ func (x *OpenStream) GetStoreManifest() *StoreManifestPurpose {
 	return nil
 }
 
+func (x *OpenStream) GetTryTask() *TryTaskPurpose {
+	if x != nil {
+		if x, ok := x.Purpose.(*OpenStream_TryTask); ok {
+			return x.TryTask
+		}
+	}
+	return nil
+}
+
 type isOpenStream_Purpose interface {
 	isOpenStream_Purpose()
 }
@@ -3170,6 +3190,10 @@ type OpenStream_StoreManifest struct {
 	StoreManifest *StoreManifestPurpose `protobuf:"bytes,23,opt,name=store_manifest,json=storeManifest,proto3,oneof"`
 }
 
+type OpenStream_TryTask struct {
+	TryTask *TryTaskPurpose `protobuf:"bytes,24,opt,name=try_task,json=tryTask,proto3,oneof"`
+}
+
 func (*OpenStream_Logs) isOpenStream_Purpose() {}
 
 func (*OpenStream_Peers) isOpenStream_Purpose() {}
@@ -3214,6 +3238,55 @@ func (*OpenStream_WriteBlob) isOpenStream_Purpose() {}
 
 func (*OpenStream_StoreManifest) isOpenStream_Purpose() {}
 
+func (*OpenStream_TryTask) isOpenStream_Purpose() {}
+
+// Asks whether the node could start a task that runs on another node. The agent gets the image and creates
+// a container, without starting its program. It sends its progress, and an error if it could not start the
+// task. Only for agents with AGENT_FEATURE_HELD_TASKS.
+type TryTaskPurpose struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Assignment    *Assignment            `protobuf:"bytes,1,opt,name=assignment,proto3" json:"assignment,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TryTaskPurpose) Reset() {
+	*x = TryTaskPurpose{}
+	mi := &file_warren_v1_session_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TryTaskPurpose) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TryTaskPurpose) ProtoMessage() {}
+
+func (x *TryTaskPurpose) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_session_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TryTaskPurpose.ProtoReflect.Descriptor instead.
+func (*TryTaskPurpose) Descriptor() ([]byte, []int) {
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *TryTaskPurpose) GetAssignment() *Assignment {
+	if x != nil {
+		return x.Assignment
+	}
+	return nil
+}
+
 // Asks which blobs of images the node has. The node keeps them for a day, so that a push can rely on
 // them.
 type CheckBlobsPurpose struct {
@@ -3227,7 +3300,7 @@ type CheckBlobsPurpose struct {
 
 func (x *CheckBlobsPurpose) Reset() {
 	*x = CheckBlobsPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[38]
+	mi := &file_warren_v1_session_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3239,7 +3312,7 @@ func (x *CheckBlobsPurpose) String() string {
 func (*CheckBlobsPurpose) ProtoMessage() {}
 
 func (x *CheckBlobsPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[38]
+	mi := &file_warren_v1_session_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3252,7 +3325,7 @@ func (x *CheckBlobsPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckBlobsPurpose.ProtoReflect.Descriptor instead.
 func (*CheckBlobsPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{38}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CheckBlobsPurpose) GetRepository() string {
@@ -3284,7 +3357,7 @@ type ReadBlobPurpose struct {
 
 func (x *ReadBlobPurpose) Reset() {
 	*x = ReadBlobPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[39]
+	mi := &file_warren_v1_session_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3296,7 +3369,7 @@ func (x *ReadBlobPurpose) String() string {
 func (*ReadBlobPurpose) ProtoMessage() {}
 
 func (x *ReadBlobPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[39]
+	mi := &file_warren_v1_session_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3309,7 +3382,7 @@ func (x *ReadBlobPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobPurpose.ProtoReflect.Descriptor instead.
 func (*ReadBlobPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{39}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReadBlobPurpose) GetDigest() string {
@@ -3362,7 +3435,7 @@ type WriteBlobPurpose struct {
 
 func (x *WriteBlobPurpose) Reset() {
 	*x = WriteBlobPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[40]
+	mi := &file_warren_v1_session_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3374,7 +3447,7 @@ func (x *WriteBlobPurpose) String() string {
 func (*WriteBlobPurpose) ProtoMessage() {}
 
 func (x *WriteBlobPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[40]
+	mi := &file_warren_v1_session_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3387,7 +3460,7 @@ func (x *WriteBlobPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteBlobPurpose.ProtoReflect.Descriptor instead.
 func (*WriteBlobPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{40}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *WriteBlobPurpose) GetRepository() string {
@@ -3454,7 +3527,7 @@ type StoreManifestPurpose struct {
 
 func (x *StoreManifestPurpose) Reset() {
 	*x = StoreManifestPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[41]
+	mi := &file_warren_v1_session_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3466,7 +3539,7 @@ func (x *StoreManifestPurpose) String() string {
 func (*StoreManifestPurpose) ProtoMessage() {}
 
 func (x *StoreManifestPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[41]
+	mi := &file_warren_v1_session_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3479,7 +3552,7 @@ func (x *StoreManifestPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreManifestPurpose.ProtoReflect.Descriptor instead.
 func (*StoreManifestPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{41}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *StoreManifestPurpose) GetRepository() string {
@@ -3529,7 +3602,7 @@ type ExecPurpose struct {
 
 func (x *ExecPurpose) Reset() {
 	*x = ExecPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[42]
+	mi := &file_warren_v1_session_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3541,7 +3614,7 @@ func (x *ExecPurpose) String() string {
 func (*ExecPurpose) ProtoMessage() {}
 
 func (x *ExecPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[42]
+	mi := &file_warren_v1_session_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3554,7 +3627,7 @@ func (x *ExecPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecPurpose.ProtoReflect.Descriptor instead.
 func (*ExecPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{42}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ExecPurpose) GetTaskId() string {
@@ -3583,7 +3656,7 @@ type AttachPurpose struct {
 
 func (x *AttachPurpose) Reset() {
 	*x = AttachPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[43]
+	mi := &file_warren_v1_session_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3595,7 +3668,7 @@ func (x *AttachPurpose) String() string {
 func (*AttachPurpose) ProtoMessage() {}
 
 func (x *AttachPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[43]
+	mi := &file_warren_v1_session_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3608,7 +3681,7 @@ func (x *AttachPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachPurpose.ProtoReflect.Descriptor instead.
 func (*AttachPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{43}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *AttachPurpose) GetTaskId() string {
@@ -3637,7 +3710,7 @@ type ReadFilesPurpose struct {
 
 func (x *ReadFilesPurpose) Reset() {
 	*x = ReadFilesPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[44]
+	mi := &file_warren_v1_session_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3649,7 +3722,7 @@ func (x *ReadFilesPurpose) String() string {
 func (*ReadFilesPurpose) ProtoMessage() {}
 
 func (x *ReadFilesPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[44]
+	mi := &file_warren_v1_session_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3662,7 +3735,7 @@ func (x *ReadFilesPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFilesPurpose.ProtoReflect.Descriptor instead.
 func (*ReadFilesPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{44}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ReadFilesPurpose) GetTaskId() string {
@@ -3698,7 +3771,7 @@ type WriteFilesPurpose struct {
 
 func (x *WriteFilesPurpose) Reset() {
 	*x = WriteFilesPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[45]
+	mi := &file_warren_v1_session_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3710,7 +3783,7 @@ func (x *WriteFilesPurpose) String() string {
 func (*WriteFilesPurpose) ProtoMessage() {}
 
 func (x *WriteFilesPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[45]
+	mi := &file_warren_v1_session_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3723,7 +3796,7 @@ func (x *WriteFilesPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteFilesPurpose.ProtoReflect.Descriptor instead.
 func (*WriteFilesPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{45}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *WriteFilesPurpose) GetTaskId() string {
@@ -3752,7 +3825,7 @@ type ForwardPurpose struct {
 
 func (x *ForwardPurpose) Reset() {
 	*x = ForwardPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[46]
+	mi := &file_warren_v1_session_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3764,7 +3837,7 @@ func (x *ForwardPurpose) String() string {
 func (*ForwardPurpose) ProtoMessage() {}
 
 func (x *ForwardPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[46]
+	mi := &file_warren_v1_session_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3777,7 +3850,7 @@ func (x *ForwardPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardPurpose.ProtoReflect.Descriptor instead.
 func (*ForwardPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{46}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ForwardPurpose) GetTaskId() string {
@@ -3804,7 +3877,7 @@ type FindPathsPurpose struct {
 
 func (x *FindPathsPurpose) Reset() {
 	*x = FindPathsPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[47]
+	mi := &file_warren_v1_session_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3816,7 +3889,7 @@ func (x *FindPathsPurpose) String() string {
 func (*FindPathsPurpose) ProtoMessage() {}
 
 func (x *FindPathsPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[47]
+	mi := &file_warren_v1_session_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3829,7 +3902,7 @@ func (x *FindPathsPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindPathsPurpose.ProtoReflect.Descriptor instead.
 func (*FindPathsPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{47}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *FindPathsPurpose) GetPaths() []string {
@@ -3849,7 +3922,7 @@ type VolumeSizesPurpose struct {
 
 func (x *VolumeSizesPurpose) Reset() {
 	*x = VolumeSizesPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[48]
+	mi := &file_warren_v1_session_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +3934,7 @@ func (x *VolumeSizesPurpose) String() string {
 func (*VolumeSizesPurpose) ProtoMessage() {}
 
 func (x *VolumeSizesPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[48]
+	mi := &file_warren_v1_session_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3874,7 +3947,7 @@ func (x *VolumeSizesPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSizesPurpose.ProtoReflect.Descriptor instead.
 func (*VolumeSizesPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{48}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *VolumeSizesPurpose) GetVolumeIds() []string {
@@ -3897,7 +3970,7 @@ type ReadVolumePurpose struct {
 
 func (x *ReadVolumePurpose) Reset() {
 	*x = ReadVolumePurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[49]
+	mi := &file_warren_v1_session_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3909,7 +3982,7 @@ func (x *ReadVolumePurpose) String() string {
 func (*ReadVolumePurpose) ProtoMessage() {}
 
 func (x *ReadVolumePurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[49]
+	mi := &file_warren_v1_session_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3922,7 +3995,7 @@ func (x *ReadVolumePurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadVolumePurpose.ProtoReflect.Descriptor instead.
 func (*ReadVolumePurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{49}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ReadVolumePurpose) GetVolumeId() string {
@@ -3953,7 +4026,7 @@ type WriteVolumePurpose struct {
 
 func (x *WriteVolumePurpose) Reset() {
 	*x = WriteVolumePurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[50]
+	mi := &file_warren_v1_session_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3965,7 +4038,7 @@ func (x *WriteVolumePurpose) String() string {
 func (*WriteVolumePurpose) ProtoMessage() {}
 
 func (x *WriteVolumePurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[50]
+	mi := &file_warren_v1_session_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3978,7 +4051,7 @@ func (x *WriteVolumePurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteVolumePurpose.ProtoReflect.Descriptor instead.
 func (*WriteVolumePurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{50}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *WriteVolumePurpose) GetVolume() *Volume {
@@ -4011,7 +4084,7 @@ type PeersPurpose struct {
 
 func (x *PeersPurpose) Reset() {
 	*x = PeersPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[51]
+	mi := &file_warren_v1_session_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4023,7 +4096,7 @@ func (x *PeersPurpose) String() string {
 func (*PeersPurpose) ProtoMessage() {}
 
 func (x *PeersPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[51]
+	mi := &file_warren_v1_session_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4036,7 +4109,7 @@ func (x *PeersPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeersPurpose.ProtoReflect.Descriptor instead.
 func (*PeersPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{51}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{52}
 }
 
 // Asks the agent to ping other nodes over the overlay.
@@ -4052,7 +4125,7 @@ type PingPurpose struct {
 
 func (x *PingPurpose) Reset() {
 	*x = PingPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[52]
+	mi := &file_warren_v1_session_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4064,7 +4137,7 @@ func (x *PingPurpose) String() string {
 func (*PingPurpose) ProtoMessage() {}
 
 func (x *PingPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[52]
+	mi := &file_warren_v1_session_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4077,7 +4150,7 @@ func (x *PingPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PingPurpose.ProtoReflect.Descriptor instead.
 func (*PingPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{52}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PingPurpose) GetAddresses() []string {
@@ -4109,7 +4182,7 @@ type UsagePurpose struct {
 
 func (x *UsagePurpose) Reset() {
 	*x = UsagePurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[53]
+	mi := &file_warren_v1_session_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4121,7 +4194,7 @@ func (x *UsagePurpose) String() string {
 func (*UsagePurpose) ProtoMessage() {}
 
 func (x *UsagePurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[53]
+	mi := &file_warren_v1_session_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,7 +4207,7 @@ func (x *UsagePurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsagePurpose.ProtoReflect.Descriptor instead.
 func (*UsagePurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{53}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *UsagePurpose) GetInterval() *durationpb.Duration {
@@ -4167,7 +4240,7 @@ type DiskPurpose struct {
 
 func (x *DiskPurpose) Reset() {
 	*x = DiskPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[54]
+	mi := &file_warren_v1_session_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4179,7 +4252,7 @@ func (x *DiskPurpose) String() string {
 func (*DiskPurpose) ProtoMessage() {}
 
 func (x *DiskPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[54]
+	mi := &file_warren_v1_session_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4192,7 +4265,7 @@ func (x *DiskPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskPurpose.ProtoReflect.Descriptor instead.
 func (*DiskPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{54}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{55}
 }
 
 // Asks the agent to remove the images that no task needs.
@@ -4206,7 +4279,7 @@ type PrunePurpose struct {
 
 func (x *PrunePurpose) Reset() {
 	*x = PrunePurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[55]
+	mi := &file_warren_v1_session_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4218,7 +4291,7 @@ func (x *PrunePurpose) String() string {
 func (*PrunePurpose) ProtoMessage() {}
 
 func (x *PrunePurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[55]
+	mi := &file_warren_v1_session_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4231,7 +4304,7 @@ func (x *PrunePurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrunePurpose.ProtoReflect.Descriptor instead.
 func (*PrunePurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{55}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PrunePurpose) GetDryRun() bool {
@@ -4257,7 +4330,7 @@ type LogsPurpose struct {
 
 func (x *LogsPurpose) Reset() {
 	*x = LogsPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[56]
+	mi := &file_warren_v1_session_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4269,7 +4342,7 @@ func (x *LogsPurpose) String() string {
 func (*LogsPurpose) ProtoMessage() {}
 
 func (x *LogsPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[56]
+	mi := &file_warren_v1_session_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4282,7 +4355,7 @@ func (x *LogsPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsPurpose.ProtoReflect.Descriptor instead.
 func (*LogsPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{56}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *LogsPurpose) GetTaskId() string {
@@ -4322,7 +4395,7 @@ type CertificatesPurpose struct {
 
 func (x *CertificatesPurpose) Reset() {
 	*x = CertificatesPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[57]
+	mi := &file_warren_v1_session_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4334,7 +4407,7 @@ func (x *CertificatesPurpose) String() string {
 func (*CertificatesPurpose) ProtoMessage() {}
 
 func (x *CertificatesPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[57]
+	mi := &file_warren_v1_session_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4347,7 +4420,7 @@ func (x *CertificatesPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificatesPurpose.ProtoReflect.Descriptor instead.
 func (*CertificatesPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{57}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{58}
 }
 
 // Asks the node to replace a certificate.
@@ -4361,7 +4434,7 @@ type RenewCertificatePurpose struct {
 
 func (x *RenewCertificatePurpose) Reset() {
 	*x = RenewCertificatePurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[58]
+	mi := &file_warren_v1_session_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4373,7 +4446,7 @@ func (x *RenewCertificatePurpose) String() string {
 func (*RenewCertificatePurpose) ProtoMessage() {}
 
 func (x *RenewCertificatePurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[58]
+	mi := &file_warren_v1_session_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4386,7 +4459,7 @@ func (x *RenewCertificatePurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificatePurpose.ProtoReflect.Descriptor instead.
 func (*RenewCertificatePurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{58}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RenewCertificatePurpose) GetHost() string {
@@ -4414,7 +4487,7 @@ type UpgradePurpose struct {
 
 func (x *UpgradePurpose) Reset() {
 	*x = UpgradePurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[59]
+	mi := &file_warren_v1_session_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4426,7 +4499,7 @@ func (x *UpgradePurpose) String() string {
 func (*UpgradePurpose) ProtoMessage() {}
 
 func (x *UpgradePurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[59]
+	mi := &file_warren_v1_session_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4439,7 +4512,7 @@ func (x *UpgradePurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradePurpose.ProtoReflect.Descriptor instead.
 func (*UpgradePurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{59}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *UpgradePurpose) GetRequest() *UpgradeNodeRequest {
@@ -4459,7 +4532,7 @@ type CloseStream struct {
 
 func (x *CloseStream) Reset() {
 	*x = CloseStream{}
-	mi := &file_warren_v1_session_proto_msgTypes[60]
+	mi := &file_warren_v1_session_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4471,7 +4544,7 @@ func (x *CloseStream) String() string {
 func (*CloseStream) ProtoMessage() {}
 
 func (x *CloseStream) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[60]
+	mi := &file_warren_v1_session_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4484,7 +4557,7 @@ func (x *CloseStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseStream.ProtoReflect.Descriptor instead.
 func (*CloseStream) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{60}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CloseStream) GetStreamId() string {
@@ -4518,6 +4591,7 @@ type RelayRequest struct {
 	//	*RelayRequest_Blob
 	//	*RelayRequest_Blobs
 	//	*RelayRequest_StoredManifest
+	//	*RelayRequest_Progress
 	Data isRelayRequest_Data `protobuf_oneof:"data"`
 	// How much the manager may send on this stream, counted from its start: the size in bytes of the
 	// encoded messages, and 5 for each message. The manager may exceed the limit with one message. The
@@ -4530,7 +4604,7 @@ type RelayRequest struct {
 
 func (x *RelayRequest) Reset() {
 	*x = RelayRequest{}
-	mi := &file_warren_v1_session_proto_msgTypes[61]
+	mi := &file_warren_v1_session_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4542,7 +4616,7 @@ func (x *RelayRequest) String() string {
 func (*RelayRequest) ProtoMessage() {}
 
 func (x *RelayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[61]
+	mi := &file_warren_v1_session_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4555,7 +4629,7 @@ func (x *RelayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayRequest.ProtoReflect.Descriptor instead.
 func (*RelayRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{61}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RelayRequest) GetStreamId() string {
@@ -4734,6 +4808,15 @@ func (x *RelayRequest) GetStoredManifest() *StoredManifest {
 	return nil
 }
 
+func (x *RelayRequest) GetProgress() string {
+	if x != nil {
+		if x, ok := x.Data.(*RelayRequest_Progress); ok {
+			return x.Progress
+		}
+	}
+	return ""
+}
+
 func (x *RelayRequest) GetReceiveLimit() uint64 {
 	if x != nil {
 		return x.ReceiveLimit
@@ -4824,6 +4907,11 @@ type RelayRequest_StoredManifest struct {
 	StoredManifest *StoredManifest `protobuf:"bytes,20,opt,name=stored_manifest,json=storedManifest,proto3,oneof"`
 }
 
+type RelayRequest_Progress struct {
+	// TryTaskPurpose: what the agent is doing, as a text for users.
+	Progress string `protobuf:"bytes,21,opt,name=progress,proto3,oneof"`
+}
+
 func (*RelayRequest_Logs) isRelayRequest_Data() {}
 
 func (*RelayRequest_Error) isRelayRequest_Data() {}
@@ -4860,6 +4948,8 @@ func (*RelayRequest_Blobs) isRelayRequest_Data() {}
 
 func (*RelayRequest_StoredManifest) isRelayRequest_Data() {}
 
+func (*RelayRequest_Progress) isRelayRequest_Data() {}
+
 // A part of a blob, or the state of an upload.
 type BlobData struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4889,7 +4979,7 @@ type BlobData struct {
 
 func (x *BlobData) Reset() {
 	*x = BlobData{}
-	mi := &file_warren_v1_session_proto_msgTypes[62]
+	mi := &file_warren_v1_session_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4901,7 +4991,7 @@ func (x *BlobData) String() string {
 func (*BlobData) ProtoMessage() {}
 
 func (x *BlobData) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[62]
+	mi := &file_warren_v1_session_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4914,7 +5004,7 @@ func (x *BlobData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlobData.ProtoReflect.Descriptor instead.
 func (*BlobData) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{62}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *BlobData) GetData() []byte {
@@ -4989,7 +5079,7 @@ type BlobList struct {
 
 func (x *BlobList) Reset() {
 	*x = BlobList{}
-	mi := &file_warren_v1_session_proto_msgTypes[63]
+	mi := &file_warren_v1_session_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5001,7 +5091,7 @@ func (x *BlobList) String() string {
 func (*BlobList) ProtoMessage() {}
 
 func (x *BlobList) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[63]
+	mi := &file_warren_v1_session_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5014,7 +5104,7 @@ func (x *BlobList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlobList.ProtoReflect.Descriptor instead.
 func (*BlobList) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{63}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *BlobList) GetBlobs() []*ImageBlob {
@@ -5039,7 +5129,7 @@ type StoredManifest struct {
 
 func (x *StoredManifest) Reset() {
 	*x = StoredManifest{}
-	mi := &file_warren_v1_session_proto_msgTypes[64]
+	mi := &file_warren_v1_session_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5051,7 +5141,7 @@ func (x *StoredManifest) String() string {
 func (*StoredManifest) ProtoMessage() {}
 
 func (x *StoredManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[64]
+	mi := &file_warren_v1_session_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5064,7 +5154,7 @@ func (x *StoredManifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredManifest.ProtoReflect.Descriptor instead.
 func (*StoredManifest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{64}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *StoredManifest) GetMissing() []string {
@@ -5102,7 +5192,7 @@ type FilesData struct {
 
 func (x *FilesData) Reset() {
 	*x = FilesData{}
-	mi := &file_warren_v1_session_proto_msgTypes[65]
+	mi := &file_warren_v1_session_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5114,7 +5204,7 @@ func (x *FilesData) String() string {
 func (*FilesData) ProtoMessage() {}
 
 func (x *FilesData) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[65]
+	mi := &file_warren_v1_session_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5127,7 +5217,7 @@ func (x *FilesData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FilesData.ProtoReflect.Descriptor instead.
 func (*FilesData) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{65}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *FilesData) GetData() []byte {
@@ -5177,7 +5267,7 @@ type PortData struct {
 
 func (x *PortData) Reset() {
 	*x = PortData{}
-	mi := &file_warren_v1_session_proto_msgTypes[66]
+	mi := &file_warren_v1_session_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5189,7 +5279,7 @@ func (x *PortData) String() string {
 func (*PortData) ProtoMessage() {}
 
 func (x *PortData) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[66]
+	mi := &file_warren_v1_session_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5202,7 +5292,7 @@ func (x *PortData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PortData.ProtoReflect.Descriptor instead.
 func (*PortData) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{66}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *PortData) GetData() []byte {
@@ -5229,7 +5319,7 @@ type MissingPaths struct {
 
 func (x *MissingPaths) Reset() {
 	*x = MissingPaths{}
-	mi := &file_warren_v1_session_proto_msgTypes[67]
+	mi := &file_warren_v1_session_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5241,7 +5331,7 @@ func (x *MissingPaths) String() string {
 func (*MissingPaths) ProtoMessage() {}
 
 func (x *MissingPaths) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[67]
+	mi := &file_warren_v1_session_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5254,7 +5344,7 @@ func (x *MissingPaths) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingPaths.ProtoReflect.Descriptor instead.
 func (*MissingPaths) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{67}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *MissingPaths) GetPaths() []string {
@@ -5273,7 +5363,7 @@ type VolumeSizes struct {
 
 func (x *VolumeSizes) Reset() {
 	*x = VolumeSizes{}
-	mi := &file_warren_v1_session_proto_msgTypes[68]
+	mi := &file_warren_v1_session_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5285,7 +5375,7 @@ func (x *VolumeSizes) String() string {
 func (*VolumeSizes) ProtoMessage() {}
 
 func (x *VolumeSizes) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[68]
+	mi := &file_warren_v1_session_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5298,7 +5388,7 @@ func (x *VolumeSizes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSizes.ProtoReflect.Descriptor instead.
 func (*VolumeSizes) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{68}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *VolumeSizes) GetVolumes() []*VolumeSize {
@@ -5320,7 +5410,7 @@ type VolumeSize struct {
 
 func (x *VolumeSize) Reset() {
 	*x = VolumeSize{}
-	mi := &file_warren_v1_session_proto_msgTypes[69]
+	mi := &file_warren_v1_session_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5332,7 +5422,7 @@ func (x *VolumeSize) String() string {
 func (*VolumeSize) ProtoMessage() {}
 
 func (x *VolumeSize) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[69]
+	mi := &file_warren_v1_session_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5345,7 +5435,7 @@ func (x *VolumeSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSize.ProtoReflect.Descriptor instead.
 func (*VolumeSize) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{69}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *VolumeSize) GetVolumeId() string {
@@ -5385,7 +5475,7 @@ type VolumeData struct {
 
 func (x *VolumeData) Reset() {
 	*x = VolumeData{}
-	mi := &file_warren_v1_session_proto_msgTypes[70]
+	mi := &file_warren_v1_session_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5397,7 +5487,7 @@ func (x *VolumeData) String() string {
 func (*VolumeData) ProtoMessage() {}
 
 func (x *VolumeData) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[70]
+	mi := &file_warren_v1_session_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5410,7 +5500,7 @@ func (x *VolumeData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeData.ProtoReflect.Descriptor instead.
 func (*VolumeData) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{70}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *VolumeData) GetData() []byte {
@@ -5467,7 +5557,7 @@ type LogBatch struct {
 
 func (x *LogBatch) Reset() {
 	*x = LogBatch{}
-	mi := &file_warren_v1_session_proto_msgTypes[71]
+	mi := &file_warren_v1_session_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5479,7 +5569,7 @@ func (x *LogBatch) String() string {
 func (*LogBatch) ProtoMessage() {}
 
 func (x *LogBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[71]
+	mi := &file_warren_v1_session_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5492,7 +5582,7 @@ func (x *LogBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogBatch.ProtoReflect.Descriptor instead.
 func (*LogBatch) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{71}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *LogBatch) GetLines() []*LogLine {
@@ -5529,7 +5619,7 @@ type RelayResponse struct {
 
 func (x *RelayResponse) Reset() {
 	*x = RelayResponse{}
-	mi := &file_warren_v1_session_proto_msgTypes[72]
+	mi := &file_warren_v1_session_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5541,7 +5631,7 @@ func (x *RelayResponse) String() string {
 func (*RelayResponse) ProtoMessage() {}
 
 func (x *RelayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[72]
+	mi := &file_warren_v1_session_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5554,7 +5644,7 @@ func (x *RelayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayResponse.ProtoReflect.Descriptor instead.
 func (*RelayResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{72}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RelayResponse) GetData() []byte {
@@ -5605,7 +5695,7 @@ type Directory struct {
 
 func (x *Directory) Reset() {
 	*x = Directory{}
-	mi := &file_warren_v1_session_proto_msgTypes[73]
+	mi := &file_warren_v1_session_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5617,7 +5707,7 @@ func (x *Directory) String() string {
 func (*Directory) ProtoMessage() {}
 
 func (x *Directory) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[73]
+	mi := &file_warren_v1_session_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5630,7 +5720,7 @@ func (x *Directory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Directory.ProtoReflect.Descriptor instead.
 func (*Directory) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{73}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Directory) GetManagers() []string {
@@ -5677,7 +5767,7 @@ type PeerList struct {
 
 func (x *PeerList) Reset() {
 	*x = PeerList{}
-	mi := &file_warren_v1_session_proto_msgTypes[74]
+	mi := &file_warren_v1_session_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5689,7 +5779,7 @@ func (x *PeerList) String() string {
 func (*PeerList) ProtoMessage() {}
 
 func (x *PeerList) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[74]
+	mi := &file_warren_v1_session_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5702,7 +5792,7 @@ func (x *PeerList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerList.ProtoReflect.Descriptor instead.
 func (*PeerList) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{74}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *PeerList) GetPeers() []*OverlayPeer {
@@ -5721,7 +5811,7 @@ type PingList struct {
 
 func (x *PingList) Reset() {
 	*x = PingList{}
-	mi := &file_warren_v1_session_proto_msgTypes[75]
+	mi := &file_warren_v1_session_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5733,7 +5823,7 @@ func (x *PingList) String() string {
 func (*PingList) ProtoMessage() {}
 
 func (x *PingList) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[75]
+	mi := &file_warren_v1_session_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5746,7 +5836,7 @@ func (x *PingList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PingList.ProtoReflect.Descriptor instead.
 func (*PingList) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{75}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *PingList) GetPings() []*Ping {
@@ -5781,7 +5871,7 @@ type NetworkConfig struct {
 
 func (x *NetworkConfig) Reset() {
 	*x = NetworkConfig{}
-	mi := &file_warren_v1_session_proto_msgTypes[76]
+	mi := &file_warren_v1_session_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5793,7 +5883,7 @@ func (x *NetworkConfig) String() string {
 func (*NetworkConfig) ProtoMessage() {}
 
 func (x *NetworkConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[76]
+	mi := &file_warren_v1_session_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5806,7 +5896,7 @@ func (x *NetworkConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkConfig.ProtoReflect.Descriptor instead.
 func (*NetworkConfig) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{76}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *NetworkConfig) GetSubnet() string {
@@ -5880,7 +5970,7 @@ type Peers struct {
 
 func (x *Peers) Reset() {
 	*x = Peers{}
-	mi := &file_warren_v1_session_proto_msgTypes[77]
+	mi := &file_warren_v1_session_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5892,7 +5982,7 @@ func (x *Peers) String() string {
 func (*Peers) ProtoMessage() {}
 
 func (x *Peers) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[77]
+	mi := &file_warren_v1_session_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5905,7 +5995,7 @@ func (x *Peers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peers.ProtoReflect.Descriptor instead.
 func (*Peers) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{77}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Peers) GetFull() bool {
@@ -5965,7 +6055,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_warren_v1_session_proto_msgTypes[78]
+	mi := &file_warren_v1_session_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5977,7 +6067,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[78]
+	mi := &file_warren_v1_session_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5990,7 +6080,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{78}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Peer) GetNodeId() string {
@@ -6085,7 +6175,7 @@ type Endpoints struct {
 
 func (x *Endpoints) Reset() {
 	*x = Endpoints{}
-	mi := &file_warren_v1_session_proto_msgTypes[79]
+	mi := &file_warren_v1_session_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6097,7 +6187,7 @@ func (x *Endpoints) String() string {
 func (*Endpoints) ProtoMessage() {}
 
 func (x *Endpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[79]
+	mi := &file_warren_v1_session_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6110,7 +6200,7 @@ func (x *Endpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoints.ProtoReflect.Descriptor instead.
 func (*Endpoints) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{79}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Endpoints) GetVersion() uint64 {
@@ -6198,7 +6288,7 @@ type ServiceFront struct {
 
 func (x *ServiceFront) Reset() {
 	*x = ServiceFront{}
-	mi := &file_warren_v1_session_proto_msgTypes[80]
+	mi := &file_warren_v1_session_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6210,7 +6300,7 @@ func (x *ServiceFront) String() string {
 func (*ServiceFront) ProtoMessage() {}
 
 func (x *ServiceFront) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[80]
+	mi := &file_warren_v1_session_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6223,7 +6313,7 @@ func (x *ServiceFront) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceFront.ProtoReflect.Descriptor instead.
 func (*ServiceFront) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{80}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ServiceFront) GetServiceId() string {
@@ -6314,7 +6404,7 @@ type RevisionShare struct {
 
 func (x *RevisionShare) Reset() {
 	*x = RevisionShare{}
-	mi := &file_warren_v1_session_proto_msgTypes[81]
+	mi := &file_warren_v1_session_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6326,7 +6416,7 @@ func (x *RevisionShare) String() string {
 func (*RevisionShare) ProtoMessage() {}
 
 func (x *RevisionShare) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[81]
+	mi := &file_warren_v1_session_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6339,7 +6429,7 @@ func (x *RevisionShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevisionShare.ProtoReflect.Descriptor instead.
 func (*RevisionShare) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{81}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *RevisionShare) GetRevision() uint64 {
@@ -6388,7 +6478,7 @@ type TaskEndpoint struct {
 
 func (x *TaskEndpoint) Reset() {
 	*x = TaskEndpoint{}
-	mi := &file_warren_v1_session_proto_msgTypes[82]
+	mi := &file_warren_v1_session_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6400,7 +6490,7 @@ func (x *TaskEndpoint) String() string {
 func (*TaskEndpoint) ProtoMessage() {}
 
 func (x *TaskEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[82]
+	mi := &file_warren_v1_session_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6413,7 +6503,7 @@ func (x *TaskEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskEndpoint.ProtoReflect.Descriptor instead.
 func (*TaskEndpoint) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{82}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *TaskEndpoint) GetTaskId() string {
@@ -6510,7 +6600,7 @@ type EndpointsInForce struct {
 
 func (x *EndpointsInForce) Reset() {
 	*x = EndpointsInForce{}
-	mi := &file_warren_v1_session_proto_msgTypes[83]
+	mi := &file_warren_v1_session_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6522,7 +6612,7 @@ func (x *EndpointsInForce) String() string {
 func (*EndpointsInForce) ProtoMessage() {}
 
 func (x *EndpointsInForce) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[83]
+	mi := &file_warren_v1_session_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6535,7 +6625,7 @@ func (x *EndpointsInForce) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointsInForce.ProtoReflect.Descriptor instead.
 func (*EndpointsInForce) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{83}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *EndpointsInForce) GetVersion() uint64 {
@@ -6678,10 +6768,11 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\n" +
 	"size_bytes\x18\x04 \x01(\x04R\tsizeBytes\x12\x14\n" +
 	"\x05blobs\x18\x05 \x01(\fR\x05blobs\x12\x14\n" +
-	"\x05whole\x18\x06 \x01(\bR\x05whole\":\n" +
+	"\x05whole\x18\x06 \x01(\bR\x05whole\"V\n" +
 	"\n" +
 	"KeepImages\x12,\n" +
-	"\x06images\x18\x01 \x03(\v2\x14.warren.v1.KeepImageR\x06images\"V\n" +
+	"\x06images\x18\x01 \x03(\v2\x14.warren.v1.KeepImageR\x06images\x12\x1a\n" +
+	"\bupcoming\x18\x02 \x03(\tR\bupcoming\"V\n" +
 	"\tKeepImage\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x14\n" +
 	"\x05whole\x18\x02 \x01(\bR\x05whole\x12\x1d\n" +
@@ -6751,7 +6842,7 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\bR\x04name\x12&\n" +
 	"\acontent\x18\x02 \x01(\fB\f\xbaH\x06z\x04\x18\x80\xa0\x1f\x80\x01\x01R\acontent\x12\x16\n" +
 	"\x06delete\x18\x03 \x01(\bR\x06delete\"\x17\n" +
-	"\x15PutSharedFileResponse\"\xc4\n" +
+	"\x15PutSharedFileResponse\"\xfc\n" +
 	"\n" +
 	"\n" +
 	"OpenStream\x12\x1b\n" +
@@ -6784,8 +6875,13 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\tread_blob\x18\x15 \x01(\v2\x1a.warren.v1.ReadBlobPurposeH\x00R\breadBlob\x12<\n" +
 	"\n" +
 	"write_blob\x18\x16 \x01(\v2\x1b.warren.v1.WriteBlobPurposeH\x00R\twriteBlob\x12H\n" +
-	"\x0estore_manifest\x18\x17 \x01(\v2\x1f.warren.v1.StoreManifestPurposeH\x00R\rstoreManifestB\t\n" +
-	"\apurpose\"M\n" +
+	"\x0estore_manifest\x18\x17 \x01(\v2\x1f.warren.v1.StoreManifestPurposeH\x00R\rstoreManifest\x126\n" +
+	"\btry_task\x18\x18 \x01(\v2\x19.warren.v1.TryTaskPurposeH\x00R\atryTaskB\t\n" +
+	"\apurpose\"G\n" +
+	"\x0eTryTaskPurpose\x125\n" +
+	"\n" +
+	"assignment\x18\x01 \x01(\v2\x15.warren.v1.AssignmentR\n" +
+	"assignment\"M\n" +
 	"\x11CheckBlobsPurpose\x12\x1e\n" +
 	"\n" +
 	"repository\x18\x01 \x01(\tR\n" +
@@ -6871,7 +6967,7 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\x0eUpgradePurpose\x127\n" +
 	"\arequest\x18\x01 \x01(\v2\x1d.warren.v1.UpgradeNodeRequestR\arequest\"*\n" +
 	"\vCloseStream\x12\x1b\n" +
-	"\tstream_id\x18\x01 \x01(\tR\bstreamId\"\xee\a\n" +
+	"\tstream_id\x18\x01 \x01(\tR\bstreamId\"\x8c\b\n" +
 	"\fRelayRequest\x12$\n" +
 	"\tstream_id\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18@R\bstreamId\x12)\n" +
 	"\x04logs\x18\x02 \x01(\v2\x13.warren.v1.LogBatchH\x00R\x04logs\x12\x16\n" +
@@ -6893,7 +6989,8 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\aupgrade\x18\x11 \x01(\v2\x1e.warren.v1.UpgradeNodeResponseH\x00R\aupgrade\x12)\n" +
 	"\x04blob\x18\x12 \x01(\v2\x13.warren.v1.BlobDataH\x00R\x04blob\x12+\n" +
 	"\x05blobs\x18\x13 \x01(\v2\x13.warren.v1.BlobListH\x00R\x05blobs\x12D\n" +
-	"\x0fstored_manifest\x18\x14 \x01(\v2\x19.warren.v1.StoredManifestH\x00R\x0estoredManifest\x12#\n" +
+	"\x0fstored_manifest\x18\x14 \x01(\v2\x19.warren.v1.StoredManifestH\x00R\x0estoredManifest\x12\x1c\n" +
+	"\bprogress\x18\x15 \x01(\tH\x00R\bprogress\x12#\n" +
 	"\rreceive_limit\x18\x10 \x01(\x04R\freceiveLimitB\x06\n" +
 	"\x04data\"\xf3\x01\n" +
 	"\bBlobData\x12\x12\n" +
@@ -7066,7 +7163,7 @@ func file_warren_v1_session_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_session_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_warren_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 87)
+var file_warren_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
 var file_warren_v1_session_proto_goTypes = []any{
 	(BlobFailure)(0),                 // 0: warren.v1.BlobFailure
 	(*AttendRequest)(nil),            // 1: warren.v1.AttendRequest
@@ -7107,137 +7204,138 @@ var file_warren_v1_session_proto_goTypes = []any{
 	(*PutSharedFileRequest)(nil),     // 36: warren.v1.PutSharedFileRequest
 	(*PutSharedFileResponse)(nil),    // 37: warren.v1.PutSharedFileResponse
 	(*OpenStream)(nil),               // 38: warren.v1.OpenStream
-	(*CheckBlobsPurpose)(nil),        // 39: warren.v1.CheckBlobsPurpose
-	(*ReadBlobPurpose)(nil),          // 40: warren.v1.ReadBlobPurpose
-	(*WriteBlobPurpose)(nil),         // 41: warren.v1.WriteBlobPurpose
-	(*StoreManifestPurpose)(nil),     // 42: warren.v1.StoreManifestPurpose
-	(*ExecPurpose)(nil),              // 43: warren.v1.ExecPurpose
-	(*AttachPurpose)(nil),            // 44: warren.v1.AttachPurpose
-	(*ReadFilesPurpose)(nil),         // 45: warren.v1.ReadFilesPurpose
-	(*WriteFilesPurpose)(nil),        // 46: warren.v1.WriteFilesPurpose
-	(*ForwardPurpose)(nil),           // 47: warren.v1.ForwardPurpose
-	(*FindPathsPurpose)(nil),         // 48: warren.v1.FindPathsPurpose
-	(*VolumeSizesPurpose)(nil),       // 49: warren.v1.VolumeSizesPurpose
-	(*ReadVolumePurpose)(nil),        // 50: warren.v1.ReadVolumePurpose
-	(*WriteVolumePurpose)(nil),       // 51: warren.v1.WriteVolumePurpose
-	(*PeersPurpose)(nil),             // 52: warren.v1.PeersPurpose
-	(*PingPurpose)(nil),              // 53: warren.v1.PingPurpose
-	(*UsagePurpose)(nil),             // 54: warren.v1.UsagePurpose
-	(*DiskPurpose)(nil),              // 55: warren.v1.DiskPurpose
-	(*PrunePurpose)(nil),             // 56: warren.v1.PrunePurpose
-	(*LogsPurpose)(nil),              // 57: warren.v1.LogsPurpose
-	(*CertificatesPurpose)(nil),      // 58: warren.v1.CertificatesPurpose
-	(*RenewCertificatePurpose)(nil),  // 59: warren.v1.RenewCertificatePurpose
-	(*UpgradePurpose)(nil),           // 60: warren.v1.UpgradePurpose
-	(*CloseStream)(nil),              // 61: warren.v1.CloseStream
-	(*RelayRequest)(nil),             // 62: warren.v1.RelayRequest
-	(*BlobData)(nil),                 // 63: warren.v1.BlobData
-	(*BlobList)(nil),                 // 64: warren.v1.BlobList
-	(*StoredManifest)(nil),           // 65: warren.v1.StoredManifest
-	(*FilesData)(nil),                // 66: warren.v1.FilesData
-	(*PortData)(nil),                 // 67: warren.v1.PortData
-	(*MissingPaths)(nil),             // 68: warren.v1.MissingPaths
-	(*VolumeSizes)(nil),              // 69: warren.v1.VolumeSizes
-	(*VolumeSize)(nil),               // 70: warren.v1.VolumeSize
-	(*VolumeData)(nil),               // 71: warren.v1.VolumeData
-	(*LogBatch)(nil),                 // 72: warren.v1.LogBatch
-	(*RelayResponse)(nil),            // 73: warren.v1.RelayResponse
-	(*Directory)(nil),                // 74: warren.v1.Directory
-	(*PeerList)(nil),                 // 75: warren.v1.PeerList
-	(*PingList)(nil),                 // 76: warren.v1.PingList
-	(*NetworkConfig)(nil),            // 77: warren.v1.NetworkConfig
-	(*Peers)(nil),                    // 78: warren.v1.Peers
-	(*Peer)(nil),                     // 79: warren.v1.Peer
-	(*Endpoints)(nil),                // 80: warren.v1.Endpoints
-	(*ServiceFront)(nil),             // 81: warren.v1.ServiceFront
-	(*RevisionShare)(nil),            // 82: warren.v1.RevisionShare
-	(*TaskEndpoint)(nil),             // 83: warren.v1.TaskEndpoint
-	(*EndpointsInForce)(nil),         // 84: warren.v1.EndpointsInForce
-	nil,                              // 85: warren.v1.Assignment.SecretVersionsEntry
-	nil,                              // 86: warren.v1.Assignment.VolumesEntry
-	nil,                              // 87: warren.v1.Assignment.ServiceLabelsEntry
-	(*NodeFacts)(nil),                // 88: warren.v1.NodeFacts
-	(*OverlayStatus)(nil),            // 89: warren.v1.OverlayStatus
-	(*RequestCounts)(nil),            // 90: warren.v1.RequestCounts
-	(*durationpb.Duration)(nil),      // 91: google.protobuf.Duration
-	(*TaskStatus)(nil),               // 92: warren.v1.TaskStatus
-	(*Task)(nil),                     // 93: warren.v1.Task
-	(*TaskSpec)(nil),                 // 94: warren.v1.TaskSpec
-	(*timestamppb.Timestamp)(nil),    // 95: google.protobuf.Timestamp
-	(*Reason)(nil),                   // 96: warren.v1.Reason
-	(*Volume)(nil),                   // 97: warren.v1.Volume
-	(*SharedFile)(nil),               // 98: warren.v1.SharedFile
-	(*IngressSettings)(nil),          // 99: warren.v1.IngressSettings
-	(*ExecStart)(nil),                // 100: warren.v1.ExecStart
-	(*AttachStart)(nil),              // 101: warren.v1.AttachStart
-	(*CopyToStart)(nil),              // 102: warren.v1.CopyToStart
-	(*ForwardStart)(nil),             // 103: warren.v1.ForwardStart
-	(*LogSelection)(nil),             // 104: warren.v1.LogSelection
-	(*UpgradeNodeRequest)(nil),       // 105: warren.v1.UpgradeNodeRequest
-	(*NodeUsage)(nil),                // 106: warren.v1.NodeUsage
-	(*NodeDisk)(nil),                 // 107: warren.v1.NodeDisk
-	(*PrunedImages)(nil),             // 108: warren.v1.PrunedImages
-	(*ProgramOutput)(nil),            // 109: warren.v1.ProgramOutput
-	(*CertificateStates)(nil),        // 110: warren.v1.CertificateStates
-	(*UpgradeNodeResponse)(nil),      // 111: warren.v1.UpgradeNodeResponse
-	(*ImageBlob)(nil),                // 112: warren.v1.ImageBlob
-	(BackupConsistency)(0),           // 113: warren.v1.BackupConsistency
-	(*LogLine)(nil),                  // 114: warren.v1.LogLine
-	(*ProgramInput)(nil),             // 115: warren.v1.ProgramInput
-	(SecretsOnNodes)(0),              // 116: warren.v1.SecretsOnNodes
-	(*OverlayPeer)(nil),              // 117: warren.v1.OverlayPeer
-	(*Ping)(nil),                     // 118: warren.v1.Ping
-	(*PublishedPort)(nil),            // 119: warren.v1.PublishedPort
-	(*NetworkAttachment)(nil),        // 120: warren.v1.NetworkAttachment
-	(*PortSpec)(nil),                 // 121: warren.v1.PortSpec
-	(*Route)(nil),                    // 122: warren.v1.Route
-	(*RevisionPorts)(nil),            // 123: warren.v1.RevisionPorts
-	(*TaskPort)(nil),                 // 124: warren.v1.TaskPort
+	(*TryTaskPurpose)(nil),           // 39: warren.v1.TryTaskPurpose
+	(*CheckBlobsPurpose)(nil),        // 40: warren.v1.CheckBlobsPurpose
+	(*ReadBlobPurpose)(nil),          // 41: warren.v1.ReadBlobPurpose
+	(*WriteBlobPurpose)(nil),         // 42: warren.v1.WriteBlobPurpose
+	(*StoreManifestPurpose)(nil),     // 43: warren.v1.StoreManifestPurpose
+	(*ExecPurpose)(nil),              // 44: warren.v1.ExecPurpose
+	(*AttachPurpose)(nil),            // 45: warren.v1.AttachPurpose
+	(*ReadFilesPurpose)(nil),         // 46: warren.v1.ReadFilesPurpose
+	(*WriteFilesPurpose)(nil),        // 47: warren.v1.WriteFilesPurpose
+	(*ForwardPurpose)(nil),           // 48: warren.v1.ForwardPurpose
+	(*FindPathsPurpose)(nil),         // 49: warren.v1.FindPathsPurpose
+	(*VolumeSizesPurpose)(nil),       // 50: warren.v1.VolumeSizesPurpose
+	(*ReadVolumePurpose)(nil),        // 51: warren.v1.ReadVolumePurpose
+	(*WriteVolumePurpose)(nil),       // 52: warren.v1.WriteVolumePurpose
+	(*PeersPurpose)(nil),             // 53: warren.v1.PeersPurpose
+	(*PingPurpose)(nil),              // 54: warren.v1.PingPurpose
+	(*UsagePurpose)(nil),             // 55: warren.v1.UsagePurpose
+	(*DiskPurpose)(nil),              // 56: warren.v1.DiskPurpose
+	(*PrunePurpose)(nil),             // 57: warren.v1.PrunePurpose
+	(*LogsPurpose)(nil),              // 58: warren.v1.LogsPurpose
+	(*CertificatesPurpose)(nil),      // 59: warren.v1.CertificatesPurpose
+	(*RenewCertificatePurpose)(nil),  // 60: warren.v1.RenewCertificatePurpose
+	(*UpgradePurpose)(nil),           // 61: warren.v1.UpgradePurpose
+	(*CloseStream)(nil),              // 62: warren.v1.CloseStream
+	(*RelayRequest)(nil),             // 63: warren.v1.RelayRequest
+	(*BlobData)(nil),                 // 64: warren.v1.BlobData
+	(*BlobList)(nil),                 // 65: warren.v1.BlobList
+	(*StoredManifest)(nil),           // 66: warren.v1.StoredManifest
+	(*FilesData)(nil),                // 67: warren.v1.FilesData
+	(*PortData)(nil),                 // 68: warren.v1.PortData
+	(*MissingPaths)(nil),             // 69: warren.v1.MissingPaths
+	(*VolumeSizes)(nil),              // 70: warren.v1.VolumeSizes
+	(*VolumeSize)(nil),               // 71: warren.v1.VolumeSize
+	(*VolumeData)(nil),               // 72: warren.v1.VolumeData
+	(*LogBatch)(nil),                 // 73: warren.v1.LogBatch
+	(*RelayResponse)(nil),            // 74: warren.v1.RelayResponse
+	(*Directory)(nil),                // 75: warren.v1.Directory
+	(*PeerList)(nil),                 // 76: warren.v1.PeerList
+	(*PingList)(nil),                 // 77: warren.v1.PingList
+	(*NetworkConfig)(nil),            // 78: warren.v1.NetworkConfig
+	(*Peers)(nil),                    // 79: warren.v1.Peers
+	(*Peer)(nil),                     // 80: warren.v1.Peer
+	(*Endpoints)(nil),                // 81: warren.v1.Endpoints
+	(*ServiceFront)(nil),             // 82: warren.v1.ServiceFront
+	(*RevisionShare)(nil),            // 83: warren.v1.RevisionShare
+	(*TaskEndpoint)(nil),             // 84: warren.v1.TaskEndpoint
+	(*EndpointsInForce)(nil),         // 85: warren.v1.EndpointsInForce
+	nil,                              // 86: warren.v1.Assignment.SecretVersionsEntry
+	nil,                              // 87: warren.v1.Assignment.VolumesEntry
+	nil,                              // 88: warren.v1.Assignment.ServiceLabelsEntry
+	(*NodeFacts)(nil),                // 89: warren.v1.NodeFacts
+	(*OverlayStatus)(nil),            // 90: warren.v1.OverlayStatus
+	(*RequestCounts)(nil),            // 91: warren.v1.RequestCounts
+	(*durationpb.Duration)(nil),      // 92: google.protobuf.Duration
+	(*TaskStatus)(nil),               // 93: warren.v1.TaskStatus
+	(*Task)(nil),                     // 94: warren.v1.Task
+	(*TaskSpec)(nil),                 // 95: warren.v1.TaskSpec
+	(*timestamppb.Timestamp)(nil),    // 96: google.protobuf.Timestamp
+	(*Reason)(nil),                   // 97: warren.v1.Reason
+	(*Volume)(nil),                   // 98: warren.v1.Volume
+	(*SharedFile)(nil),               // 99: warren.v1.SharedFile
+	(*IngressSettings)(nil),          // 100: warren.v1.IngressSettings
+	(*ExecStart)(nil),                // 101: warren.v1.ExecStart
+	(*AttachStart)(nil),              // 102: warren.v1.AttachStart
+	(*CopyToStart)(nil),              // 103: warren.v1.CopyToStart
+	(*ForwardStart)(nil),             // 104: warren.v1.ForwardStart
+	(*LogSelection)(nil),             // 105: warren.v1.LogSelection
+	(*UpgradeNodeRequest)(nil),       // 106: warren.v1.UpgradeNodeRequest
+	(*NodeUsage)(nil),                // 107: warren.v1.NodeUsage
+	(*NodeDisk)(nil),                 // 108: warren.v1.NodeDisk
+	(*PrunedImages)(nil),             // 109: warren.v1.PrunedImages
+	(*ProgramOutput)(nil),            // 110: warren.v1.ProgramOutput
+	(*CertificateStates)(nil),        // 111: warren.v1.CertificateStates
+	(*UpgradeNodeResponse)(nil),      // 112: warren.v1.UpgradeNodeResponse
+	(*ImageBlob)(nil),                // 113: warren.v1.ImageBlob
+	(BackupConsistency)(0),           // 114: warren.v1.BackupConsistency
+	(*LogLine)(nil),                  // 115: warren.v1.LogLine
+	(*ProgramInput)(nil),             // 116: warren.v1.ProgramInput
+	(SecretsOnNodes)(0),              // 117: warren.v1.SecretsOnNodes
+	(*OverlayPeer)(nil),              // 118: warren.v1.OverlayPeer
+	(*Ping)(nil),                     // 119: warren.v1.Ping
+	(*PublishedPort)(nil),            // 120: warren.v1.PublishedPort
+	(*NetworkAttachment)(nil),        // 121: warren.v1.NetworkAttachment
+	(*PortSpec)(nil),                 // 122: warren.v1.PortSpec
+	(*Route)(nil),                    // 123: warren.v1.Route
+	(*RevisionPorts)(nil),            // 124: warren.v1.RevisionPorts
+	(*TaskPort)(nil),                 // 125: warren.v1.TaskPort
 }
 var file_warren_v1_session_proto_depIdxs = []int32{
 	3,   // 0: warren.v1.AttendRequest.hello:type_name -> warren.v1.Hello
 	5,   // 1: warren.v1.AttendRequest.heartbeat:type_name -> warren.v1.Heartbeat
 	9,   // 2: warren.v1.AttendRequest.report:type_name -> warren.v1.StatusReport
-	88,  // 3: warren.v1.AttendRequest.facts:type_name -> warren.v1.NodeFacts
+	89,  // 3: warren.v1.AttendRequest.facts:type_name -> warren.v1.NodeFacts
 	8,   // 4: warren.v1.AttendRequest.goodbye:type_name -> warren.v1.Goodbye
-	89,  // 5: warren.v1.AttendRequest.overlay:type_name -> warren.v1.OverlayStatus
-	84,  // 6: warren.v1.AttendRequest.in_force:type_name -> warren.v1.EndpointsInForce
+	90,  // 5: warren.v1.AttendRequest.overlay:type_name -> warren.v1.OverlayStatus
+	85,  // 6: warren.v1.AttendRequest.in_force:type_name -> warren.v1.EndpointsInForce
 	29,  // 7: warren.v1.AttendRequest.volumes:type_name -> warren.v1.VolumeReport
 	13,  // 8: warren.v1.AttendRequest.kept_output:type_name -> warren.v1.KeptOutput
 	16,  // 9: warren.v1.AttendRequest.held_images:type_name -> warren.v1.HeldImages
 	6,   // 10: warren.v1.AttendRequest.watched_nodes:type_name -> warren.v1.WatchedNodes
-	90,  // 11: warren.v1.AttendRequest.requests:type_name -> warren.v1.RequestCounts
+	91,  // 11: warren.v1.AttendRequest.requests:type_name -> warren.v1.RequestCounts
 	4,   // 12: warren.v1.AttendResponse.welcome:type_name -> warren.v1.Welcome
 	5,   // 13: warren.v1.AttendResponse.heartbeat:type_name -> warren.v1.Heartbeat
 	11,  // 14: warren.v1.AttendResponse.assignments:type_name -> warren.v1.Assignments
 	38,  // 15: warren.v1.AttendResponse.open_stream:type_name -> warren.v1.OpenStream
-	61,  // 16: warren.v1.AttendResponse.close_stream:type_name -> warren.v1.CloseStream
-	74,  // 17: warren.v1.AttendResponse.directory:type_name -> warren.v1.Directory
-	77,  // 18: warren.v1.AttendResponse.network:type_name -> warren.v1.NetworkConfig
-	78,  // 19: warren.v1.AttendResponse.peers:type_name -> warren.v1.Peers
-	80,  // 20: warren.v1.AttendResponse.endpoints:type_name -> warren.v1.Endpoints
+	62,  // 16: warren.v1.AttendResponse.close_stream:type_name -> warren.v1.CloseStream
+	75,  // 17: warren.v1.AttendResponse.directory:type_name -> warren.v1.Directory
+	78,  // 18: warren.v1.AttendResponse.network:type_name -> warren.v1.NetworkConfig
+	79,  // 19: warren.v1.AttendResponse.peers:type_name -> warren.v1.Peers
+	81,  // 20: warren.v1.AttendResponse.endpoints:type_name -> warren.v1.Endpoints
 	33,  // 21: warren.v1.AttendResponse.secrets:type_name -> warren.v1.SecretValues
 	30,  // 22: warren.v1.AttendResponse.delete_volumes:type_name -> warren.v1.DeleteVolumes
 	35,  // 23: warren.v1.AttendResponse.shared_files:type_name -> warren.v1.SharedFiles
 	15,  // 24: warren.v1.AttendResponse.removed_services:type_name -> warren.v1.RemovedServices
 	19,  // 25: warren.v1.AttendResponse.keep_images:type_name -> warren.v1.KeepImages
-	88,  // 26: warren.v1.Hello.facts:type_name -> warren.v1.NodeFacts
-	91,  // 27: warren.v1.Welcome.heartbeat_interval:type_name -> google.protobuf.Duration
-	91,  // 28: warren.v1.Heartbeat.interval:type_name -> google.protobuf.Duration
+	89,  // 26: warren.v1.Hello.facts:type_name -> warren.v1.NodeFacts
+	92,  // 27: warren.v1.Welcome.heartbeat_interval:type_name -> google.protobuf.Duration
+	92,  // 28: warren.v1.Heartbeat.interval:type_name -> google.protobuf.Duration
 	7,   // 29: warren.v1.WatchedNodes.nodes:type_name -> warren.v1.WatchedNode
 	10,  // 30: warren.v1.StatusReport.tasks:type_name -> warren.v1.TaskReport
-	92,  // 31: warren.v1.TaskReport.status:type_name -> warren.v1.TaskStatus
+	93,  // 31: warren.v1.TaskReport.status:type_name -> warren.v1.TaskStatus
 	12,  // 32: warren.v1.Assignments.tasks:type_name -> warren.v1.Assignment
-	93,  // 33: warren.v1.Assignment.task:type_name -> warren.v1.Task
-	94,  // 34: warren.v1.Assignment.spec:type_name -> warren.v1.TaskSpec
-	85,  // 35: warren.v1.Assignment.secret_versions:type_name -> warren.v1.Assignment.SecretVersionsEntry
-	86,  // 36: warren.v1.Assignment.volumes:type_name -> warren.v1.Assignment.VolumesEntry
-	87,  // 37: warren.v1.Assignment.service_labels:type_name -> warren.v1.Assignment.ServiceLabelsEntry
+	94,  // 33: warren.v1.Assignment.task:type_name -> warren.v1.Task
+	95,  // 34: warren.v1.Assignment.spec:type_name -> warren.v1.TaskSpec
+	86,  // 35: warren.v1.Assignment.secret_versions:type_name -> warren.v1.Assignment.SecretVersionsEntry
+	87,  // 36: warren.v1.Assignment.volumes:type_name -> warren.v1.Assignment.VolumesEntry
+	88,  // 37: warren.v1.Assignment.service_labels:type_name -> warren.v1.Assignment.ServiceLabelsEntry
 	14,  // 38: warren.v1.KeptOutput.services:type_name -> warren.v1.KeptService
-	95,  // 39: warren.v1.KeptService.removed_at:type_name -> google.protobuf.Timestamp
+	96,  // 39: warren.v1.KeptService.removed_at:type_name -> google.protobuf.Timestamp
 	18,  // 40: warren.v1.HeldImages.images:type_name -> warren.v1.HeldImage
 	17,  // 41: warren.v1.HeldImages.missing:type_name -> warren.v1.MissingImage
-	96,  // 42: warren.v1.MissingImage.reason:type_name -> warren.v1.Reason
+	97,  // 42: warren.v1.MissingImage.reason:type_name -> warren.v1.Reason
 	20,  // 43: warren.v1.KeepImages.images:type_name -> warren.v1.KeepImage
 	22,  // 44: warren.v1.LocateImageRequest.start:type_name -> warren.v1.LocateStart
 	23,  // 45: warren.v1.LocateImageRequest.locate:type_name -> warren.v1.LocateBlob
@@ -7246,94 +7344,96 @@ var file_warren_v1_session_proto_depIdxs = []int32{
 	0,   // 48: warren.v1.LocateBlob.failure:type_name -> warren.v1.BlobFailure
 	25,  // 49: warren.v1.BlobProgress.blobs:type_name -> warren.v1.BlobOffset
 	28,  // 50: warren.v1.LocateImageResponse.source:type_name -> warren.v1.BlobSource
-	97,  // 51: warren.v1.VolumeReport.volumes:type_name -> warren.v1.Volume
+	98,  // 51: warren.v1.VolumeReport.volumes:type_name -> warren.v1.Volume
 	34,  // 52: warren.v1.SecretValues.values:type_name -> warren.v1.SecretValue
-	98,  // 53: warren.v1.SharedFiles.files:type_name -> warren.v1.SharedFile
-	99,  // 54: warren.v1.SharedFiles.settings:type_name -> warren.v1.IngressSettings
-	57,  // 55: warren.v1.OpenStream.logs:type_name -> warren.v1.LogsPurpose
-	52,  // 56: warren.v1.OpenStream.peers:type_name -> warren.v1.PeersPurpose
-	53,  // 57: warren.v1.OpenStream.ping:type_name -> warren.v1.PingPurpose
-	54,  // 58: warren.v1.OpenStream.usage:type_name -> warren.v1.UsagePurpose
-	55,  // 59: warren.v1.OpenStream.disk:type_name -> warren.v1.DiskPurpose
-	56,  // 60: warren.v1.OpenStream.prune:type_name -> warren.v1.PrunePurpose
-	49,  // 61: warren.v1.OpenStream.volume_sizes:type_name -> warren.v1.VolumeSizesPurpose
-	50,  // 62: warren.v1.OpenStream.read_volume:type_name -> warren.v1.ReadVolumePurpose
-	51,  // 63: warren.v1.OpenStream.write_volume:type_name -> warren.v1.WriteVolumePurpose
-	48,  // 64: warren.v1.OpenStream.find_paths:type_name -> warren.v1.FindPathsPurpose
-	43,  // 65: warren.v1.OpenStream.exec:type_name -> warren.v1.ExecPurpose
-	44,  // 66: warren.v1.OpenStream.attach:type_name -> warren.v1.AttachPurpose
-	45,  // 67: warren.v1.OpenStream.read_files:type_name -> warren.v1.ReadFilesPurpose
-	46,  // 68: warren.v1.OpenStream.write_files:type_name -> warren.v1.WriteFilesPurpose
-	47,  // 69: warren.v1.OpenStream.forward:type_name -> warren.v1.ForwardPurpose
-	58,  // 70: warren.v1.OpenStream.certificates:type_name -> warren.v1.CertificatesPurpose
-	59,  // 71: warren.v1.OpenStream.renew_certificate:type_name -> warren.v1.RenewCertificatePurpose
-	60,  // 72: warren.v1.OpenStream.upgrade:type_name -> warren.v1.UpgradePurpose
-	39,  // 73: warren.v1.OpenStream.check_blobs:type_name -> warren.v1.CheckBlobsPurpose
-	40,  // 74: warren.v1.OpenStream.read_blob:type_name -> warren.v1.ReadBlobPurpose
-	41,  // 75: warren.v1.OpenStream.write_blob:type_name -> warren.v1.WriteBlobPurpose
-	42,  // 76: warren.v1.OpenStream.store_manifest:type_name -> warren.v1.StoreManifestPurpose
-	100, // 77: warren.v1.ExecPurpose.start:type_name -> warren.v1.ExecStart
-	101, // 78: warren.v1.AttachPurpose.start:type_name -> warren.v1.AttachStart
-	102, // 79: warren.v1.WriteFilesPurpose.start:type_name -> warren.v1.CopyToStart
-	103, // 80: warren.v1.ForwardPurpose.start:type_name -> warren.v1.ForwardStart
-	97,  // 81: warren.v1.WriteVolumePurpose.volume:type_name -> warren.v1.Volume
-	91,  // 82: warren.v1.UsagePurpose.interval:type_name -> google.protobuf.Duration
-	104, // 83: warren.v1.LogsPurpose.selection:type_name -> warren.v1.LogSelection
-	105, // 84: warren.v1.UpgradePurpose.request:type_name -> warren.v1.UpgradeNodeRequest
-	72,  // 85: warren.v1.RelayRequest.logs:type_name -> warren.v1.LogBatch
-	75,  // 86: warren.v1.RelayRequest.peers:type_name -> warren.v1.PeerList
-	76,  // 87: warren.v1.RelayRequest.pings:type_name -> warren.v1.PingList
-	106, // 88: warren.v1.RelayRequest.usage:type_name -> warren.v1.NodeUsage
-	107, // 89: warren.v1.RelayRequest.disk:type_name -> warren.v1.NodeDisk
-	108, // 90: warren.v1.RelayRequest.pruned:type_name -> warren.v1.PrunedImages
-	69,  // 91: warren.v1.RelayRequest.volume_sizes:type_name -> warren.v1.VolumeSizes
-	71,  // 92: warren.v1.RelayRequest.volume_data:type_name -> warren.v1.VolumeData
-	68,  // 93: warren.v1.RelayRequest.missing_paths:type_name -> warren.v1.MissingPaths
-	109, // 94: warren.v1.RelayRequest.program:type_name -> warren.v1.ProgramOutput
-	66,  // 95: warren.v1.RelayRequest.files:type_name -> warren.v1.FilesData
-	67,  // 96: warren.v1.RelayRequest.port:type_name -> warren.v1.PortData
-	110, // 97: warren.v1.RelayRequest.certificates:type_name -> warren.v1.CertificateStates
-	111, // 98: warren.v1.RelayRequest.upgrade:type_name -> warren.v1.UpgradeNodeResponse
-	63,  // 99: warren.v1.RelayRequest.blob:type_name -> warren.v1.BlobData
-	64,  // 100: warren.v1.RelayRequest.blobs:type_name -> warren.v1.BlobList
-	65,  // 101: warren.v1.RelayRequest.stored_manifest:type_name -> warren.v1.StoredManifest
-	112, // 102: warren.v1.BlobList.blobs:type_name -> warren.v1.ImageBlob
-	112, // 103: warren.v1.StoredManifest.blobs:type_name -> warren.v1.ImageBlob
-	70,  // 104: warren.v1.VolumeSizes.volumes:type_name -> warren.v1.VolumeSize
-	113, // 105: warren.v1.VolumeData.consistency:type_name -> warren.v1.BackupConsistency
-	114, // 106: warren.v1.LogBatch.lines:type_name -> warren.v1.LogLine
-	115, // 107: warren.v1.RelayResponse.input:type_name -> warren.v1.ProgramInput
-	116, // 108: warren.v1.Directory.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
-	117, // 109: warren.v1.PeerList.peers:type_name -> warren.v1.OverlayPeer
-	118, // 110: warren.v1.PingList.pings:type_name -> warren.v1.Ping
-	91,  // 111: warren.v1.NetworkConfig.key_life:type_name -> google.protobuf.Duration
-	79,  // 112: warren.v1.Peers.peers:type_name -> warren.v1.Peer
-	81,  // 113: warren.v1.Endpoints.services:type_name -> warren.v1.ServiceFront
-	83,  // 114: warren.v1.Endpoints.tasks:type_name -> warren.v1.TaskEndpoint
-	119, // 115: warren.v1.ServiceFront.ports:type_name -> warren.v1.PublishedPort
-	120, // 116: warren.v1.ServiceFront.networks:type_name -> warren.v1.NetworkAttachment
-	82,  // 117: warren.v1.ServiceFront.shares:type_name -> warren.v1.RevisionShare
-	121, // 118: warren.v1.ServiceFront.host_ports:type_name -> warren.v1.PortSpec
-	119, // 119: warren.v1.ServiceFront.address_ports:type_name -> warren.v1.PublishedPort
-	122, // 120: warren.v1.ServiceFront.routes:type_name -> warren.v1.Route
-	123, // 121: warren.v1.ServiceFront.revision_ports:type_name -> warren.v1.RevisionPorts
-	124, // 122: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
-	97,  // 123: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
-	1,   // 124: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
-	62,  // 125: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
-	31,  // 126: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
-	21,  // 127: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
-	36,  // 128: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
-	2,   // 129: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
-	73,  // 130: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
-	32,  // 131: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
-	27,  // 132: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
-	37,  // 133: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
-	129, // [129:134] is the sub-list for method output_type
-	124, // [124:129] is the sub-list for method input_type
-	124, // [124:124] is the sub-list for extension type_name
-	124, // [124:124] is the sub-list for extension extendee
-	0,   // [0:124] is the sub-list for field type_name
+	99,  // 53: warren.v1.SharedFiles.files:type_name -> warren.v1.SharedFile
+	100, // 54: warren.v1.SharedFiles.settings:type_name -> warren.v1.IngressSettings
+	58,  // 55: warren.v1.OpenStream.logs:type_name -> warren.v1.LogsPurpose
+	53,  // 56: warren.v1.OpenStream.peers:type_name -> warren.v1.PeersPurpose
+	54,  // 57: warren.v1.OpenStream.ping:type_name -> warren.v1.PingPurpose
+	55,  // 58: warren.v1.OpenStream.usage:type_name -> warren.v1.UsagePurpose
+	56,  // 59: warren.v1.OpenStream.disk:type_name -> warren.v1.DiskPurpose
+	57,  // 60: warren.v1.OpenStream.prune:type_name -> warren.v1.PrunePurpose
+	50,  // 61: warren.v1.OpenStream.volume_sizes:type_name -> warren.v1.VolumeSizesPurpose
+	51,  // 62: warren.v1.OpenStream.read_volume:type_name -> warren.v1.ReadVolumePurpose
+	52,  // 63: warren.v1.OpenStream.write_volume:type_name -> warren.v1.WriteVolumePurpose
+	49,  // 64: warren.v1.OpenStream.find_paths:type_name -> warren.v1.FindPathsPurpose
+	44,  // 65: warren.v1.OpenStream.exec:type_name -> warren.v1.ExecPurpose
+	45,  // 66: warren.v1.OpenStream.attach:type_name -> warren.v1.AttachPurpose
+	46,  // 67: warren.v1.OpenStream.read_files:type_name -> warren.v1.ReadFilesPurpose
+	47,  // 68: warren.v1.OpenStream.write_files:type_name -> warren.v1.WriteFilesPurpose
+	48,  // 69: warren.v1.OpenStream.forward:type_name -> warren.v1.ForwardPurpose
+	59,  // 70: warren.v1.OpenStream.certificates:type_name -> warren.v1.CertificatesPurpose
+	60,  // 71: warren.v1.OpenStream.renew_certificate:type_name -> warren.v1.RenewCertificatePurpose
+	61,  // 72: warren.v1.OpenStream.upgrade:type_name -> warren.v1.UpgradePurpose
+	40,  // 73: warren.v1.OpenStream.check_blobs:type_name -> warren.v1.CheckBlobsPurpose
+	41,  // 74: warren.v1.OpenStream.read_blob:type_name -> warren.v1.ReadBlobPurpose
+	42,  // 75: warren.v1.OpenStream.write_blob:type_name -> warren.v1.WriteBlobPurpose
+	43,  // 76: warren.v1.OpenStream.store_manifest:type_name -> warren.v1.StoreManifestPurpose
+	39,  // 77: warren.v1.OpenStream.try_task:type_name -> warren.v1.TryTaskPurpose
+	12,  // 78: warren.v1.TryTaskPurpose.assignment:type_name -> warren.v1.Assignment
+	101, // 79: warren.v1.ExecPurpose.start:type_name -> warren.v1.ExecStart
+	102, // 80: warren.v1.AttachPurpose.start:type_name -> warren.v1.AttachStart
+	103, // 81: warren.v1.WriteFilesPurpose.start:type_name -> warren.v1.CopyToStart
+	104, // 82: warren.v1.ForwardPurpose.start:type_name -> warren.v1.ForwardStart
+	98,  // 83: warren.v1.WriteVolumePurpose.volume:type_name -> warren.v1.Volume
+	92,  // 84: warren.v1.UsagePurpose.interval:type_name -> google.protobuf.Duration
+	105, // 85: warren.v1.LogsPurpose.selection:type_name -> warren.v1.LogSelection
+	106, // 86: warren.v1.UpgradePurpose.request:type_name -> warren.v1.UpgradeNodeRequest
+	73,  // 87: warren.v1.RelayRequest.logs:type_name -> warren.v1.LogBatch
+	76,  // 88: warren.v1.RelayRequest.peers:type_name -> warren.v1.PeerList
+	77,  // 89: warren.v1.RelayRequest.pings:type_name -> warren.v1.PingList
+	107, // 90: warren.v1.RelayRequest.usage:type_name -> warren.v1.NodeUsage
+	108, // 91: warren.v1.RelayRequest.disk:type_name -> warren.v1.NodeDisk
+	109, // 92: warren.v1.RelayRequest.pruned:type_name -> warren.v1.PrunedImages
+	70,  // 93: warren.v1.RelayRequest.volume_sizes:type_name -> warren.v1.VolumeSizes
+	72,  // 94: warren.v1.RelayRequest.volume_data:type_name -> warren.v1.VolumeData
+	69,  // 95: warren.v1.RelayRequest.missing_paths:type_name -> warren.v1.MissingPaths
+	110, // 96: warren.v1.RelayRequest.program:type_name -> warren.v1.ProgramOutput
+	67,  // 97: warren.v1.RelayRequest.files:type_name -> warren.v1.FilesData
+	68,  // 98: warren.v1.RelayRequest.port:type_name -> warren.v1.PortData
+	111, // 99: warren.v1.RelayRequest.certificates:type_name -> warren.v1.CertificateStates
+	112, // 100: warren.v1.RelayRequest.upgrade:type_name -> warren.v1.UpgradeNodeResponse
+	64,  // 101: warren.v1.RelayRequest.blob:type_name -> warren.v1.BlobData
+	65,  // 102: warren.v1.RelayRequest.blobs:type_name -> warren.v1.BlobList
+	66,  // 103: warren.v1.RelayRequest.stored_manifest:type_name -> warren.v1.StoredManifest
+	113, // 104: warren.v1.BlobList.blobs:type_name -> warren.v1.ImageBlob
+	113, // 105: warren.v1.StoredManifest.blobs:type_name -> warren.v1.ImageBlob
+	71,  // 106: warren.v1.VolumeSizes.volumes:type_name -> warren.v1.VolumeSize
+	114, // 107: warren.v1.VolumeData.consistency:type_name -> warren.v1.BackupConsistency
+	115, // 108: warren.v1.LogBatch.lines:type_name -> warren.v1.LogLine
+	116, // 109: warren.v1.RelayResponse.input:type_name -> warren.v1.ProgramInput
+	117, // 110: warren.v1.Directory.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
+	118, // 111: warren.v1.PeerList.peers:type_name -> warren.v1.OverlayPeer
+	119, // 112: warren.v1.PingList.pings:type_name -> warren.v1.Ping
+	92,  // 113: warren.v1.NetworkConfig.key_life:type_name -> google.protobuf.Duration
+	80,  // 114: warren.v1.Peers.peers:type_name -> warren.v1.Peer
+	82,  // 115: warren.v1.Endpoints.services:type_name -> warren.v1.ServiceFront
+	84,  // 116: warren.v1.Endpoints.tasks:type_name -> warren.v1.TaskEndpoint
+	120, // 117: warren.v1.ServiceFront.ports:type_name -> warren.v1.PublishedPort
+	121, // 118: warren.v1.ServiceFront.networks:type_name -> warren.v1.NetworkAttachment
+	83,  // 119: warren.v1.ServiceFront.shares:type_name -> warren.v1.RevisionShare
+	122, // 120: warren.v1.ServiceFront.host_ports:type_name -> warren.v1.PortSpec
+	120, // 121: warren.v1.ServiceFront.address_ports:type_name -> warren.v1.PublishedPort
+	123, // 122: warren.v1.ServiceFront.routes:type_name -> warren.v1.Route
+	124, // 123: warren.v1.ServiceFront.revision_ports:type_name -> warren.v1.RevisionPorts
+	125, // 124: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
+	98,  // 125: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
+	1,   // 126: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
+	63,  // 127: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
+	31,  // 128: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
+	21,  // 129: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
+	36,  // 130: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
+	2,   // 131: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
+	74,  // 132: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
+	32,  // 133: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
+	27,  // 134: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
+	37,  // 135: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
+	131, // [131:136] is the sub-list for method output_type
+	126, // [126:131] is the sub-list for method input_type
+	126, // [126:126] is the sub-list for extension type_name
+	126, // [126:126] is the sub-list for extension extendee
+	0,   // [0:126] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_session_proto_init() }
@@ -7416,9 +7516,10 @@ func file_warren_v1_session_proto_init() {
 		(*OpenStream_ReadBlob)(nil),
 		(*OpenStream_WriteBlob)(nil),
 		(*OpenStream_StoreManifest)(nil),
+		(*OpenStream_TryTask)(nil),
 	}
-	file_warren_v1_session_proto_msgTypes[40].OneofWrappers = []any{}
-	file_warren_v1_session_proto_msgTypes[61].OneofWrappers = []any{
+	file_warren_v1_session_proto_msgTypes[41].OneofWrappers = []any{}
+	file_warren_v1_session_proto_msgTypes[62].OneofWrappers = []any{
 		(*RelayRequest_Logs)(nil),
 		(*RelayRequest_Error)(nil),
 		(*RelayRequest_Peers)(nil),
@@ -7437,6 +7538,7 @@ func file_warren_v1_session_proto_init() {
 		(*RelayRequest_Blob)(nil),
 		(*RelayRequest_Blobs)(nil),
 		(*RelayRequest_StoredManifest)(nil),
+		(*RelayRequest_Progress)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -7444,7 +7546,7 @@ func file_warren_v1_session_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_session_proto_rawDesc), len(file_warren_v1_session_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   87,
+			NumMessages:   88,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

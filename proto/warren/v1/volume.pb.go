@@ -1686,8 +1686,11 @@ type MoveVolumeResponse struct {
 	CopiedBytes int64                  `protobuf:"varint,2,opt,name=copied_bytes,json=copiedBytes,proto3" json:"copied_bytes,omitempty"`
 	TotalBytes  int64                  `protobuf:"varint,3,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	// How long no task could use the volume. Set in the last message.
-	Downtime      *durationpb.Duration   `protobuf:"bytes,4,opt,name=downtime,proto3" json:"downtime,omitempty"`
-	StoppedAt     *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=stopped_at,json=stoppedAt,proto3" json:"stopped_at,omitempty"`
+	Downtime  *durationpb.Duration   `protobuf:"bytes,4,opt,name=downtime,proto3" json:"downtime,omitempty"`
+	StoppedAt *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=stopped_at,json=stoppedAt,proto3" json:"stopped_at,omitempty"`
+	// What the new node does to prepare the tasks, such as pulling an image. Only in MOVE_PHASE_COPYING,
+	// before the first file is copied.
+	Preparing     string `protobuf:"bytes,6,opt,name=preparing,proto3" json:"preparing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1755,6 +1758,13 @@ func (x *MoveVolumeResponse) GetStoppedAt() *timestamppb.Timestamp {
 		return x.StoppedAt
 	}
 	return nil
+}
+
+func (x *MoveVolumeResponse) GetPreparing() string {
+	if x != nil {
+		return x.Preparing
+	}
+	return ""
 }
 
 var File_warren_v1_volume_proto protoreflect.FileDescriptor
@@ -1884,7 +1894,7 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\xbaH\ar\x05\x10\x01\x18\xff\x01R\x04name\x12\x1a\n" +
 	"\x02to\x18\x02 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\x02to\x12\x1c\n" +
-	"\x04from\x18\x03 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04from\"\xf6\x01\n" +
+	"\x04from\x18\x03 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04from\"\x94\x02\n" +
 	"\x12MoveVolumeResponse\x12*\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x14.warren.v1.MovePhaseR\x05phase\x12!\n" +
 	"\fcopied_bytes\x18\x02 \x01(\x03R\vcopiedBytes\x12\x1f\n" +
@@ -1892,7 +1902,8 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"totalBytes\x125\n" +
 	"\bdowntime\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\x129\n" +
 	"\n" +
-	"stopped_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tstoppedAt*\x89\x01\n" +
+	"stopped_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tstoppedAt\x12\x1c\n" +
+	"\tpreparing\x18\x06 \x01(\tR\tpreparing*\x89\x01\n" +
 	"\x0fVolumeOperation\x12 \n" +
 	"\x1cVOLUME_OPERATION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17VOLUME_OPERATION_BACKUP\x10\x01\x12\x1c\n" +

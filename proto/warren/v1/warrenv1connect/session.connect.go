@@ -88,7 +88,7 @@ type SessionServiceClient interface {
 	// session. The agent then makes this call with the id of the stream, and sends the data.
 	Relay(context.Context) (SessionServiceRelayClientStream, error)
 	// Returns the cluster's login for a registry. Fails with not_found if there is none, or if no task
-	// of the node uses an image of this registry.
+	// of the node uses an image of this registry, or is about to.
 	GetRegistryLogin(context.Context, *v1.GetRegistryLoginRequest) (*v1.GetRegistryLoginResponse, error)
 	// Tells an agent from where it gets the missing blobs of an image: from another node, or from the
 	// registry. The agent makes one call for each pull, and closes it after the pull. Fails with
@@ -225,7 +225,7 @@ type SessionServiceHandler interface {
 	// session. The agent then makes this call with the id of the stream, and sends the data.
 	Relay(context.Context, SessionServiceRelayServerStream) error
 	// Returns the cluster's login for a registry. Fails with not_found if there is none, or if no task
-	// of the node uses an image of this registry.
+	// of the node uses an image of this registry, or is about to.
 	GetRegistryLogin(context.Context, *v1.GetRegistryLoginRequest) (*v1.GetRegistryLoginResponse, error)
 	// Tells an agent from where it gets the missing blobs of an image: from another node, or from the
 	// registry. The agent makes one call for each pull, and closes it after the pull. Fails with
