@@ -1983,8 +1983,10 @@ func (x *UpdateNodeRequest) GetDrainWithin() *durationpb.Duration {
 }
 
 type UpdateNodeResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          *Node                  `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  *Node                  `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// For a drain: the services with tasks on this node of which other tasks are unavailable already.
+	Warnings      []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2022,6 +2024,13 @@ func (*UpdateNodeResponse) Descriptor() ([]byte, []int) {
 func (x *UpdateNodeResponse) GetNode() *Node {
 	if x != nil {
 		return x.Node
+	}
+	return nil
+}
+
+func (x *UpdateNodeResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -2273,9 +2282,10 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\x12/\n" +
 	"\x04spec\x18\x02 \x01(\v2\x13.warren.v1.NodeSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12M\n" +
-	"\fdrain_within\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x0f\xbaH\f\xaa\x01\t\"\x05\b\x80\x9a\x9e\x012\x00R\vdrainWithin\"9\n" +
+	"\fdrain_within\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x0f\xbaH\f\xaa\x01\t\"\x05\b\x80\x9a\x9e\x012\x00R\vdrainWithin\"U\n" +
 	"\x12UpdateNodeResponse\x12#\n" +
-	"\x04node\x18\x01 \x01(\v2\x0f.warren.v1.NodeR\x04node\"G\n" +
+	"\x04node\x18\x01 \x01(\v2\x0f.warren.v1.NodeR\x04node\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"G\n" +
 	"\x11DeleteNodeRequest\x12\x1c\n" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\x12\x14\n" +

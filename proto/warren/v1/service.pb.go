@@ -535,7 +535,8 @@ type Service struct {
 	// the nodes' addresses.
 	KeepsClients bool `protobuf:"varint,20,opt,name=keeps_clients,json=keepsClients,proto3" json:"keeps_clients,omitempty"`
 	// The latest revisions whose programs have succeeded, if another service waits for this service to
-	// complete. They do not run again. Only the rollout loop writes it.
+	// complete. They do not run again. The rollout loop writes it. For a job, the API writes it when the
+	// next run starts, and only rollbacks skip such a run.
 	SucceededRevisions []uint64 `protobuf:"varint,21,rep,packed,name=succeeded_revisions,json=succeededRevisions,proto3" json:"succeeded_revisions,omitempty"`
 	// Web requests decide about rollouts, unless the update policy says otherwise. Managers of earlier
 	// versions did not set this in new services.
@@ -2824,8 +2825,11 @@ type SlotProgress struct {
 	State   TaskState              `protobuf:"varint,4,opt,name=state,proto3,enum=warren.v1.TaskState" json:"state,omitempty"`
 	Attempt uint32                 `protobuf:"varint,5,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// The task belongs to the current revision.
-	Current       bool   `protobuf:"varint,6,opt,name=current,proto3" json:"current,omitempty"`
-	Message       string `protobuf:"bytes,7,opt,name=message,proto3" json:"message,omitempty"`
+	Current bool   `protobuf:"varint,6,opt,name=current,proto3" json:"current,omitempty"`
+	Message string `protobuf:"bytes,7,opt,name=message,proto3" json:"message,omitempty"`
+	// The same as Task.held and TaskStatus.prepared.
+	Held          bool `protobuf:"varint,8,opt,name=held,proto3" json:"held,omitempty"`
+	Prepared      bool `protobuf:"varint,9,opt,name=prepared,proto3" json:"prepared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2907,6 +2911,20 @@ func (x *SlotProgress) GetMessage() string {
 		return x.Message
 	}
 	return ""
+}
+
+func (x *SlotProgress) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
+}
+
+func (x *SlotProgress) GetPrepared() bool {
+	if x != nil {
+		return x.Prepared
+	}
+	return false
 }
 
 // A service and the state of its tasks. The response of ListServices does not contain
@@ -3937,8 +3955,10 @@ func (x *PauseRolloutResponse) GetService() *Service {
 }
 
 type ResumeRolloutRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ref           string                 `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Ref   string                 `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
+	// What the rollout no longer waits for. With this field, the rollout need not be paused.
+	Overrides     *RolloutOverrides `protobuf:"bytes,2,opt,name=overrides,proto3" json:"overrides,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3978,6 +3998,13 @@ func (x *ResumeRolloutRequest) GetRef() string {
 		return x.Ref
 	}
 	return ""
+}
+
+func (x *ResumeRolloutRequest) GetOverrides() *RolloutOverrides {
+	if x != nil {
+		return x.Overrides
+	}
+	return nil
 }
 
 type ResumeRolloutResponse struct {
@@ -4893,7 +4920,7 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x0ereason_details\x18\f \x01(\v2\x11.warren.v1.ReasonR\rreasonDetails\x124\n" +
 	"\fstuck_reason\x18\r \x01(\v2\x11.warren.v1.ReasonR\vstuckReason\x125\n" +
 	"\bstuck_at\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\astuckAt\x12\x1e\n" +
-	"\vruns_to_end\x18\x0f \x01(\bR\trunsToEnd\"\xce\x01\n" +
+	"\vruns_to_end\x18\x0f \x01(\bR\trunsToEnd\"\xfe\x01\n" +
 	"\fSlotProgress\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\rR\x04slot\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x17\n" +
@@ -4901,7 +4928,9 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x05state\x18\x04 \x01(\x0e2\x14.warren.v1.TaskStateR\x05state\x12\x18\n" +
 	"\aattempt\x18\x05 \x01(\rR\aattempt\x12\x18\n" +
 	"\acurrent\x18\x06 \x01(\bR\acurrent\x12\x18\n" +
-	"\amessage\x18\a \x01(\tR\amessage\"\x97\x01\n" +
+	"\amessage\x18\a \x01(\tR\amessage\x12\x12\n" +
+	"\x04held\x18\b \x01(\bR\x04held\x12\x1a\n" +
+	"\bprepared\x18\t \x01(\bR\bprepared\"\x97\x01\n" +
 	"\fServiceEntry\x12,\n" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\x126\n" +
 	"\bprogress\x18\x02 \x01(\v2\x1a.warren.v1.ServiceProgressR\bprogress\x12!\n" +
@@ -4968,10 +4997,11 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"D\n" +
 	"\x14PauseRolloutResponse\x12,\n" +
-	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\"4\n" +
+	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\"o\n" +
 	"\x14ResumeRolloutRequest\x12\x1c\n" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
-	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"E\n" +
+	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\x129\n" +
+	"\toverrides\x18\x02 \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\"E\n" +
 	"\x15ResumeRolloutResponse\x12,\n" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\"5\n" +
 	"\x15PromoteRolloutRequest\x12\x1c\n" +
@@ -5279,50 +5309,51 @@ var file_warren_v1_service_proto_depIdxs = []int32{
 	48,  // 85: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
 	29,  // 86: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
 	8,   // 87: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
-	8,   // 88: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
-	8,   // 89: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
-	8,   // 90: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
-	8,   // 91: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
-	8,   // 92: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
-	8,   // 93: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
-	8,   // 94: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
-	8,   // 95: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
-	31,  // 96: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
-	34,  // 97: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
-	36,  // 98: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
-	38,  // 99: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
-	40,  // 100: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
-	61,  // 101: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
-	63,  // 102: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
-	44,  // 103: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
-	46,  // 104: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
-	49,  // 105: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
-	51,  // 106: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
-	53,  // 107: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
-	55,  // 108: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
-	57,  // 109: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
-	59,  // 110: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
-	65,  // 111: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
-	35,  // 112: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
-	37,  // 113: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
-	39,  // 114: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
-	41,  // 115: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
-	62,  // 116: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
-	64,  // 117: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
-	45,  // 118: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
-	47,  // 119: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
-	50,  // 120: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
-	52,  // 121: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
-	54,  // 122: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
-	56,  // 123: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
-	58,  // 124: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
-	60,  // 125: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
-	66,  // 126: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
-	112, // [112:127] is the sub-list for method output_type
-	97,  // [97:112] is the sub-list for method input_type
-	97,  // [97:97] is the sub-list for extension type_name
-	97,  // [97:97] is the sub-list for extension extendee
-	0,   // [0:97] is the sub-list for field type_name
+	16,  // 88: warren.v1.ResumeRolloutRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	8,   // 89: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
+	8,   // 90: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
+	8,   // 91: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
+	8,   // 92: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
+	8,   // 93: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
+	8,   // 94: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
+	8,   // 95: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
+	8,   // 96: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
+	31,  // 97: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
+	34,  // 98: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
+	36,  // 99: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
+	38,  // 100: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
+	40,  // 101: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
+	61,  // 102: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
+	63,  // 103: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
+	44,  // 104: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
+	46,  // 105: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
+	49,  // 106: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
+	51,  // 107: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
+	53,  // 108: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
+	55,  // 109: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
+	57,  // 110: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
+	59,  // 111: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
+	65,  // 112: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
+	35,  // 113: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
+	37,  // 114: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
+	39,  // 115: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
+	41,  // 116: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
+	62,  // 117: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
+	64,  // 118: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
+	45,  // 119: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
+	47,  // 120: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
+	50,  // 121: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
+	52,  // 122: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
+	54,  // 123: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
+	56,  // 124: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
+	58,  // 125: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
+	60,  // 126: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
+	66,  // 127: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
+	113, // [113:128] is the sub-list for method output_type
+	98,  // [98:113] is the sub-list for method input_type
+	98,  // [98:98] is the sub-list for extension type_name
+	98,  // [98:98] is the sub-list for extension extendee
+	0,   // [0:98] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_service_proto_init() }

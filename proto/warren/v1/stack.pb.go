@@ -10,6 +10,7 @@ import (
 	_ "buf.build/gen/go/bufbuild/protovalidate/protocolbuffers/go/buf/validate"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -218,7 +219,7 @@ func (x *Stack) GetRemovingVolumes() bool {
 	return false
 }
 
-// What was deployed at one time. It does not change, unless in_parts is set.
+// What was deployed at one time, and the result. The content does not change, unless in_parts is set.
 type StackDeploy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The id is the stack's name, a slash and the number.
@@ -232,9 +233,16 @@ type StackDeploy struct {
 	// The number of the earlier deploy whose content was restored. 0 if it was not a rollback.
 	RollbackOf uint64 `protobuf:"varint,6,opt,name=rollback_of,json=rollbackOf,proto3" json:"rollback_of,omitempty"`
 	// The content came in several requests, and more can follow. See DeployStackRequest.part.
-	InParts       bool `protobuf:"varint,7,opt,name=in_parts,json=inParts,proto3" json:"in_parts,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	InParts bool `protobuf:"varint,7,opt,name=in_parts,json=inParts,proto3" json:"in_parts,omitempty"`
+	// The revisions that the deploy has given to services, by the names of the services. Empty once the
+	// results of all of them are known.
+	Pending map[string]uint64 `protobuf:"bytes,8,rep,name=pending,proto3" json:"pending,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// The services with which the deploy has failed. At most 20.
+	Failures []*DeployFailure `protobuf:"bytes,9,rep,name=failures,proto3" json:"failures,omitempty"`
+	// The failures of the last attempt that has failed, if the same content was deployed again after it.
+	EarlierFailures []*DeployFailure `protobuf:"bytes,10,rep,name=earlier_failures,json=earlierFailures,proto3" json:"earlier_failures,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StackDeploy) Reset() {
@@ -316,6 +324,89 @@ func (x *StackDeploy) GetInParts() bool {
 	return false
 }
 
+func (x *StackDeploy) GetPending() map[string]uint64 {
+	if x != nil {
+		return x.Pending
+	}
+	return nil
+}
+
+func (x *StackDeploy) GetFailures() []*DeployFailure {
+	if x != nil {
+		return x.Failures
+	}
+	return nil
+}
+
+func (x *StackDeploy) GetEarlierFailures() []*DeployFailure {
+	if x != nil {
+		return x.EarlierFailures
+	}
+	return nil
+}
+
+// Why a deploy has failed with one of its services.
+type DeployFailure struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// The reason, as text.
+	Message       string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	At            *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=at,proto3" json:"at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeployFailure) Reset() {
+	*x = DeployFailure{}
+	mi := &file_warren_v1_stack_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeployFailure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeployFailure) ProtoMessage() {}
+
+func (x *DeployFailure) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_stack_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeployFailure.ProtoReflect.Descriptor instead.
+func (*DeployFailure) Descriptor() ([]byte, []int) {
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *DeployFailure) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *DeployFailure) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *DeployFailure) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
 // The content of a stack. All names are the full names, such as shop_web for the service web of the
 // stack shop.
 type StackSpec struct {
@@ -341,7 +432,7 @@ type StackSpec struct {
 
 func (x *StackSpec) Reset() {
 	*x = StackSpec{}
-	mi := &file_warren_v1_stack_proto_msgTypes[2]
+	mi := &file_warren_v1_stack_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -353,7 +444,7 @@ func (x *StackSpec) String() string {
 func (*StackSpec) ProtoMessage() {}
 
 func (x *StackSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[2]
+	mi := &file_warren_v1_stack_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -366,7 +457,7 @@ func (x *StackSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StackSpec.ProtoReflect.Descriptor instead.
 func (*StackSpec) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{2}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *StackSpec) GetServices() []*ServiceSpec {
@@ -437,7 +528,7 @@ type StackSecret struct {
 
 func (x *StackSecret) Reset() {
 	*x = StackSecret{}
-	mi := &file_warren_v1_stack_proto_msgTypes[3]
+	mi := &file_warren_v1_stack_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -449,7 +540,7 @@ func (x *StackSecret) String() string {
 func (*StackSecret) ProtoMessage() {}
 
 func (x *StackSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[3]
+	mi := &file_warren_v1_stack_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -462,7 +553,7 @@ func (x *StackSecret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StackSecret.ProtoReflect.Descriptor instead.
 func (*StackSecret) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{3}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *StackSecret) GetSpec() *SecretSpec {
@@ -498,7 +589,7 @@ type StackEntry struct {
 
 func (x *StackEntry) Reset() {
 	*x = StackEntry{}
-	mi := &file_warren_v1_stack_proto_msgTypes[4]
+	mi := &file_warren_v1_stack_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -510,7 +601,7 @@ func (x *StackEntry) String() string {
 func (*StackEntry) ProtoMessage() {}
 
 func (x *StackEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[4]
+	mi := &file_warren_v1_stack_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -523,7 +614,7 @@ func (x *StackEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StackEntry.ProtoReflect.Descriptor instead.
 func (*StackEntry) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{4}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *StackEntry) GetStack() *Stack {
@@ -585,7 +676,7 @@ type StackChange struct {
 
 func (x *StackChange) Reset() {
 	*x = StackChange{}
-	mi := &file_warren_v1_stack_proto_msgTypes[5]
+	mi := &file_warren_v1_stack_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -597,7 +688,7 @@ func (x *StackChange) String() string {
 func (*StackChange) ProtoMessage() {}
 
 func (x *StackChange) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[5]
+	mi := &file_warren_v1_stack_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -610,7 +701,7 @@ func (x *StackChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StackChange.ProtoReflect.Descriptor instead.
 func (*StackChange) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StackChange) GetKind() StackObjectKind {
@@ -688,7 +779,7 @@ type DeployStackRequest struct {
 
 func (x *DeployStackRequest) Reset() {
 	*x = DeployStackRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[6]
+	mi := &file_warren_v1_stack_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -700,7 +791,7 @@ func (x *DeployStackRequest) String() string {
 func (*DeployStackRequest) ProtoMessage() {}
 
 func (x *DeployStackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[6]
+	mi := &file_warren_v1_stack_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -713,7 +804,7 @@ func (x *DeployStackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeployStackRequest.ProtoReflect.Descriptor instead.
 func (*DeployStackRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DeployStackRequest) GetName() string {
@@ -797,7 +888,7 @@ type ValueDigest struct {
 
 func (x *ValueDigest) Reset() {
 	*x = ValueDigest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[7]
+	mi := &file_warren_v1_stack_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -809,7 +900,7 @@ func (x *ValueDigest) String() string {
 func (*ValueDigest) ProtoMessage() {}
 
 func (x *ValueDigest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[7]
+	mi := &file_warren_v1_stack_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -822,7 +913,7 @@ func (x *ValueDigest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueDigest.ProtoReflect.Descriptor instead.
 func (*ValueDigest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ValueDigest) GetSha256() []byte {
@@ -855,7 +946,7 @@ type DeployStackResponse struct {
 
 func (x *DeployStackResponse) Reset() {
 	*x = DeployStackResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[8]
+	mi := &file_warren_v1_stack_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -867,7 +958,7 @@ func (x *DeployStackResponse) String() string {
 func (*DeployStackResponse) ProtoMessage() {}
 
 func (x *DeployStackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[8]
+	mi := &file_warren_v1_stack_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -880,7 +971,7 @@ func (x *DeployStackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeployStackResponse.ProtoReflect.Descriptor instead.
 func (*DeployStackResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DeployStackResponse) GetStack() *Stack {
@@ -924,7 +1015,7 @@ type UploadStackValueRequest struct {
 
 func (x *UploadStackValueRequest) Reset() {
 	*x = UploadStackValueRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[9]
+	mi := &file_warren_v1_stack_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1027,7 @@ func (x *UploadStackValueRequest) String() string {
 func (*UploadStackValueRequest) ProtoMessage() {}
 
 func (x *UploadStackValueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[9]
+	mi := &file_warren_v1_stack_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1040,7 @@ func (x *UploadStackValueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadStackValueRequest.ProtoReflect.Descriptor instead.
 func (*UploadStackValueRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UploadStackValueRequest) GetKind() SecretKind {
@@ -981,7 +1072,7 @@ type UploadStackValueResponse struct {
 
 func (x *UploadStackValueResponse) Reset() {
 	*x = UploadStackValueResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[10]
+	mi := &file_warren_v1_stack_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -993,7 +1084,7 @@ func (x *UploadStackValueResponse) String() string {
 func (*UploadStackValueResponse) ProtoMessage() {}
 
 func (x *UploadStackValueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[10]
+	mi := &file_warren_v1_stack_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1006,7 +1097,7 @@ func (x *UploadStackValueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadStackValueResponse.ProtoReflect.Descriptor instead.
 func (*UploadStackValueResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{11}
 }
 
 type RollBackStackRequest struct {
@@ -1022,7 +1113,7 @@ type RollBackStackRequest struct {
 
 func (x *RollBackStackRequest) Reset() {
 	*x = RollBackStackRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[11]
+	mi := &file_warren_v1_stack_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1034,7 +1125,7 @@ func (x *RollBackStackRequest) String() string {
 func (*RollBackStackRequest) ProtoMessage() {}
 
 func (x *RollBackStackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[11]
+	mi := &file_warren_v1_stack_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1047,7 +1138,7 @@ func (x *RollBackStackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollBackStackRequest.ProtoReflect.Descriptor instead.
 func (*RollBackStackRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RollBackStackRequest) GetName() string {
@@ -1081,7 +1172,7 @@ type RollBackStackResponse struct {
 
 func (x *RollBackStackResponse) Reset() {
 	*x = RollBackStackResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[12]
+	mi := &file_warren_v1_stack_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1093,7 +1184,7 @@ func (x *RollBackStackResponse) String() string {
 func (*RollBackStackResponse) ProtoMessage() {}
 
 func (x *RollBackStackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[12]
+	mi := &file_warren_v1_stack_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1106,7 +1197,7 @@ func (x *RollBackStackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollBackStackResponse.ProtoReflect.Descriptor instead.
 func (*RollBackStackResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RollBackStackResponse) GetStack() *Stack {
@@ -1140,7 +1231,7 @@ type DeleteStackRequest struct {
 
 func (x *DeleteStackRequest) Reset() {
 	*x = DeleteStackRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[13]
+	mi := &file_warren_v1_stack_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1152,7 +1243,7 @@ func (x *DeleteStackRequest) String() string {
 func (*DeleteStackRequest) ProtoMessage() {}
 
 func (x *DeleteStackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[13]
+	mi := &file_warren_v1_stack_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1165,7 +1256,7 @@ func (x *DeleteStackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStackRequest.ProtoReflect.Descriptor instead.
 func (*DeleteStackRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteStackRequest) GetName() string {
@@ -1207,7 +1298,7 @@ type DeleteStackResponse struct {
 
 func (x *DeleteStackResponse) Reset() {
 	*x = DeleteStackResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[14]
+	mi := &file_warren_v1_stack_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1219,7 +1310,7 @@ func (x *DeleteStackResponse) String() string {
 func (*DeleteStackResponse) ProtoMessage() {}
 
 func (x *DeleteStackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[14]
+	mi := &file_warren_v1_stack_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1232,7 +1323,7 @@ func (x *DeleteStackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStackResponse.ProtoReflect.Descriptor instead.
 func (*DeleteStackResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeleteStackResponse) GetStack() *Stack {
@@ -1261,7 +1352,7 @@ type ListStacksRequest struct {
 
 func (x *ListStacksRequest) Reset() {
 	*x = ListStacksRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[15]
+	mi := &file_warren_v1_stack_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1273,7 +1364,7 @@ func (x *ListStacksRequest) String() string {
 func (*ListStacksRequest) ProtoMessage() {}
 
 func (x *ListStacksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[15]
+	mi := &file_warren_v1_stack_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1286,7 +1377,7 @@ func (x *ListStacksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStacksRequest.ProtoReflect.Descriptor instead.
 func (*ListStacksRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListStacksRequest) GetPageSize() uint32 {
@@ -1314,7 +1405,7 @@ type ListStacksResponse struct {
 
 func (x *ListStacksResponse) Reset() {
 	*x = ListStacksResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[16]
+	mi := &file_warren_v1_stack_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1326,7 +1417,7 @@ func (x *ListStacksResponse) String() string {
 func (*ListStacksResponse) ProtoMessage() {}
 
 func (x *ListStacksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[16]
+	mi := &file_warren_v1_stack_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1339,7 +1430,7 @@ func (x *ListStacksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStacksResponse.ProtoReflect.Descriptor instead.
 func (*ListStacksResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListStacksResponse) GetStacks() []*StackEntry {
@@ -1365,7 +1456,7 @@ type GetStackRequest struct {
 
 func (x *GetStackRequest) Reset() {
 	*x = GetStackRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[17]
+	mi := &file_warren_v1_stack_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1377,7 +1468,7 @@ func (x *GetStackRequest) String() string {
 func (*GetStackRequest) ProtoMessage() {}
 
 func (x *GetStackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[17]
+	mi := &file_warren_v1_stack_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1390,7 +1481,7 @@ func (x *GetStackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStackRequest.ProtoReflect.Descriptor instead.
 func (*GetStackRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GetStackRequest) GetName() string {
@@ -1411,7 +1502,7 @@ type GetStackResponse struct {
 
 func (x *GetStackResponse) Reset() {
 	*x = GetStackResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[18]
+	mi := &file_warren_v1_stack_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1423,7 +1514,7 @@ func (x *GetStackResponse) String() string {
 func (*GetStackResponse) ProtoMessage() {}
 
 func (x *GetStackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[18]
+	mi := &file_warren_v1_stack_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1436,7 +1527,7 @@ func (x *GetStackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStackResponse.ProtoReflect.Descriptor instead.
 func (*GetStackResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetStackResponse) GetEntry() *StackEntry {
@@ -1462,7 +1553,7 @@ type ListStackDeploysRequest struct {
 
 func (x *ListStackDeploysRequest) Reset() {
 	*x = ListStackDeploysRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[19]
+	mi := &file_warren_v1_stack_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1474,7 +1565,7 @@ func (x *ListStackDeploysRequest) String() string {
 func (*ListStackDeploysRequest) ProtoMessage() {}
 
 func (x *ListStackDeploysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[19]
+	mi := &file_warren_v1_stack_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1487,7 +1578,7 @@ func (x *ListStackDeploysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStackDeploysRequest.ProtoReflect.Descriptor instead.
 func (*ListStackDeploysRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{19}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListStackDeploysRequest) GetName() string {
@@ -1506,7 +1597,7 @@ type ListStackDeploysResponse struct {
 
 func (x *ListStackDeploysResponse) Reset() {
 	*x = ListStackDeploysResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[20]
+	mi := &file_warren_v1_stack_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1518,7 +1609,7 @@ func (x *ListStackDeploysResponse) String() string {
 func (*ListStackDeploysResponse) ProtoMessage() {}
 
 func (x *ListStackDeploysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[20]
+	mi := &file_warren_v1_stack_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1531,7 +1622,7 @@ func (x *ListStackDeploysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStackDeploysResponse.ProtoReflect.Descriptor instead.
 func (*ListStackDeploysResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{20}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListStackDeploysResponse) GetDeploys() []*StackDeploy {
@@ -1550,7 +1641,7 @@ type WatchStackRequest struct {
 
 func (x *WatchStackRequest) Reset() {
 	*x = WatchStackRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[21]
+	mi := &file_warren_v1_stack_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1562,7 +1653,7 @@ func (x *WatchStackRequest) String() string {
 func (*WatchStackRequest) ProtoMessage() {}
 
 func (x *WatchStackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[21]
+	mi := &file_warren_v1_stack_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1575,7 +1666,7 @@ func (x *WatchStackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchStackRequest.ProtoReflect.Descriptor instead.
 func (*WatchStackRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{21}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WatchStackRequest) GetName() string {
@@ -1599,7 +1690,7 @@ type WatchStackResponse struct {
 
 func (x *WatchStackResponse) Reset() {
 	*x = WatchStackResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[22]
+	mi := &file_warren_v1_stack_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1611,7 +1702,7 @@ func (x *WatchStackResponse) String() string {
 func (*WatchStackResponse) ProtoMessage() {}
 
 func (x *WatchStackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[22]
+	mi := &file_warren_v1_stack_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1624,7 +1715,7 @@ func (x *WatchStackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchStackResponse.ProtoReflect.Descriptor instead.
 func (*WatchStackResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{22}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WatchStackResponse) GetServices() []*ServiceEntry {
@@ -1652,12 +1743,12 @@ var File_warren_v1_stack_proto protoreflect.FileDescriptor
 
 const file_warren_v1_stack_proto_rawDesc = "" +
 	"\n" +
-	"\x15warren/v1/stack.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/cluster.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x16warren/v1/volume.proto\"\x8b\x01\n" +
+	"\x15warren/v1/stack.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/cluster.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x16warren/v1/volume.proto\"\x8b\x01\n" +
 	"\x05Stack\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x16\n" +
 	"\x06deploy\x18\x02 \x01(\x04R\x06deploy\x12\x1a\n" +
 	"\bremoving\x18\x03 \x01(\bR\bremoving\x12)\n" +
-	"\x10removing_volumes\x18\x04 \x01(\bR\x0fremovingVolumes\"\xd6\x01\n" +
+	"\x10removing_volumes\x18\x04 \x01(\bR\x0fremovingVolumes\"\xcc\x03\n" +
 	"\vStackDeploy\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x14\n" +
 	"\x05stack\x18\x02 \x01(\tR\x05stack\x12\x16\n" +
@@ -1666,7 +1757,18 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x02by\x18\x05 \x01(\tR\x02by\x12\x1f\n" +
 	"\vrollback_of\x18\x06 \x01(\x04R\n" +
 	"rollbackOf\x12\x19\n" +
-	"\bin_parts\x18\a \x01(\bR\ainParts\"\xd8\x04\n" +
+	"\bin_parts\x18\a \x01(\bR\ainParts\x12=\n" +
+	"\apending\x18\b \x03(\v2#.warren.v1.StackDeploy.PendingEntryR\apending\x124\n" +
+	"\bfailures\x18\t \x03(\v2\x18.warren.v1.DeployFailureR\bfailures\x12C\n" +
+	"\x10earlier_failures\x18\n" +
+	" \x03(\v2\x18.warren.v1.DeployFailureR\x0fearlierFailures\x1a:\n" +
+	"\fPendingEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"o\n" +
+	"\rDeployFailure\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\x12*\n" +
+	"\x02at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"\xd8\x04\n" +
 	"\tStackSpec\x12=\n" +
 	"\bservices\x18\x01 \x03(\v2\x16.warren.v1.ServiceSpecB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\bservices\x12=\n" +
 	"\bnetworks\x18\x02 \x03(\v2\x16.warren.v1.NetworkSpecB\t\xbaH\x06\x92\x01\x03\x10\x80\x02R\bnetworks\x12:\n" +
@@ -1813,101 +1915,108 @@ func file_warren_v1_stack_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_stack_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_warren_v1_stack_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_warren_v1_stack_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_warren_v1_stack_proto_goTypes = []any{
 	(StackObjectKind)(0),             // 0: warren.v1.StackObjectKind
 	(StackAction)(0),                 // 1: warren.v1.StackAction
 	(*Stack)(nil),                    // 2: warren.v1.Stack
 	(*StackDeploy)(nil),              // 3: warren.v1.StackDeploy
-	(*StackSpec)(nil),                // 4: warren.v1.StackSpec
-	(*StackSecret)(nil),              // 5: warren.v1.StackSecret
-	(*StackEntry)(nil),               // 6: warren.v1.StackEntry
-	(*StackChange)(nil),              // 7: warren.v1.StackChange
-	(*DeployStackRequest)(nil),       // 8: warren.v1.DeployStackRequest
-	(*ValueDigest)(nil),              // 9: warren.v1.ValueDigest
-	(*DeployStackResponse)(nil),      // 10: warren.v1.DeployStackResponse
-	(*UploadStackValueRequest)(nil),  // 11: warren.v1.UploadStackValueRequest
-	(*UploadStackValueResponse)(nil), // 12: warren.v1.UploadStackValueResponse
-	(*RollBackStackRequest)(nil),     // 13: warren.v1.RollBackStackRequest
-	(*RollBackStackResponse)(nil),    // 14: warren.v1.RollBackStackResponse
-	(*DeleteStackRequest)(nil),       // 15: warren.v1.DeleteStackRequest
-	(*DeleteStackResponse)(nil),      // 16: warren.v1.DeleteStackResponse
-	(*ListStacksRequest)(nil),        // 17: warren.v1.ListStacksRequest
-	(*ListStacksResponse)(nil),       // 18: warren.v1.ListStacksResponse
-	(*GetStackRequest)(nil),          // 19: warren.v1.GetStackRequest
-	(*GetStackResponse)(nil),         // 20: warren.v1.GetStackResponse
-	(*ListStackDeploysRequest)(nil),  // 21: warren.v1.ListStackDeploysRequest
-	(*ListStackDeploysResponse)(nil), // 22: warren.v1.ListStackDeploysResponse
-	(*WatchStackRequest)(nil),        // 23: warren.v1.WatchStackRequest
-	(*WatchStackResponse)(nil),       // 24: warren.v1.WatchStackResponse
-	nil,                              // 25: warren.v1.StackSpec.ReplicasInFilesEntry
-	nil,                              // 26: warren.v1.DeployStackRequest.VersionsEntry
-	(*Meta)(nil),                     // 27: warren.v1.Meta
-	(*ServiceSpec)(nil),              // 28: warren.v1.ServiceSpec
-	(*NetworkSpec)(nil),              // 29: warren.v1.NetworkSpec
-	(*VolumeSpec)(nil),               // 30: warren.v1.VolumeSpec
-	(*ScheduleSpec)(nil),             // 31: warren.v1.ScheduleSpec
-	(*SecretSpec)(nil),               // 32: warren.v1.SecretSpec
-	(*ServiceEntry)(nil),             // 33: warren.v1.ServiceEntry
-	(*StackQuota)(nil),               // 34: warren.v1.StackQuota
-	(*RolloutOverrides)(nil),         // 35: warren.v1.RolloutOverrides
-	(SecretKind)(0),                  // 36: warren.v1.SecretKind
+	(*DeployFailure)(nil),            // 4: warren.v1.DeployFailure
+	(*StackSpec)(nil),                // 5: warren.v1.StackSpec
+	(*StackSecret)(nil),              // 6: warren.v1.StackSecret
+	(*StackEntry)(nil),               // 7: warren.v1.StackEntry
+	(*StackChange)(nil),              // 8: warren.v1.StackChange
+	(*DeployStackRequest)(nil),       // 9: warren.v1.DeployStackRequest
+	(*ValueDigest)(nil),              // 10: warren.v1.ValueDigest
+	(*DeployStackResponse)(nil),      // 11: warren.v1.DeployStackResponse
+	(*UploadStackValueRequest)(nil),  // 12: warren.v1.UploadStackValueRequest
+	(*UploadStackValueResponse)(nil), // 13: warren.v1.UploadStackValueResponse
+	(*RollBackStackRequest)(nil),     // 14: warren.v1.RollBackStackRequest
+	(*RollBackStackResponse)(nil),    // 15: warren.v1.RollBackStackResponse
+	(*DeleteStackRequest)(nil),       // 16: warren.v1.DeleteStackRequest
+	(*DeleteStackResponse)(nil),      // 17: warren.v1.DeleteStackResponse
+	(*ListStacksRequest)(nil),        // 18: warren.v1.ListStacksRequest
+	(*ListStacksResponse)(nil),       // 19: warren.v1.ListStacksResponse
+	(*GetStackRequest)(nil),          // 20: warren.v1.GetStackRequest
+	(*GetStackResponse)(nil),         // 21: warren.v1.GetStackResponse
+	(*ListStackDeploysRequest)(nil),  // 22: warren.v1.ListStackDeploysRequest
+	(*ListStackDeploysResponse)(nil), // 23: warren.v1.ListStackDeploysResponse
+	(*WatchStackRequest)(nil),        // 24: warren.v1.WatchStackRequest
+	(*WatchStackResponse)(nil),       // 25: warren.v1.WatchStackResponse
+	nil,                              // 26: warren.v1.StackDeploy.PendingEntry
+	nil,                              // 27: warren.v1.StackSpec.ReplicasInFilesEntry
+	nil,                              // 28: warren.v1.DeployStackRequest.VersionsEntry
+	(*Meta)(nil),                     // 29: warren.v1.Meta
+	(*timestamppb.Timestamp)(nil),    // 30: google.protobuf.Timestamp
+	(*ServiceSpec)(nil),              // 31: warren.v1.ServiceSpec
+	(*NetworkSpec)(nil),              // 32: warren.v1.NetworkSpec
+	(*VolumeSpec)(nil),               // 33: warren.v1.VolumeSpec
+	(*ScheduleSpec)(nil),             // 34: warren.v1.ScheduleSpec
+	(*SecretSpec)(nil),               // 35: warren.v1.SecretSpec
+	(*ServiceEntry)(nil),             // 36: warren.v1.ServiceEntry
+	(*StackQuota)(nil),               // 37: warren.v1.StackQuota
+	(*RolloutOverrides)(nil),         // 38: warren.v1.RolloutOverrides
+	(SecretKind)(0),                  // 39: warren.v1.SecretKind
 }
 var file_warren_v1_stack_proto_depIdxs = []int32{
-	27, // 0: warren.v1.Stack.meta:type_name -> warren.v1.Meta
-	27, // 1: warren.v1.StackDeploy.meta:type_name -> warren.v1.Meta
-	4,  // 2: warren.v1.StackDeploy.spec:type_name -> warren.v1.StackSpec
-	28, // 3: warren.v1.StackSpec.services:type_name -> warren.v1.ServiceSpec
-	29, // 4: warren.v1.StackSpec.networks:type_name -> warren.v1.NetworkSpec
-	30, // 5: warren.v1.StackSpec.volumes:type_name -> warren.v1.VolumeSpec
-	5,  // 6: warren.v1.StackSpec.secrets:type_name -> warren.v1.StackSecret
-	31, // 7: warren.v1.StackSpec.schedules:type_name -> warren.v1.ScheduleSpec
-	25, // 8: warren.v1.StackSpec.replicas_in_files:type_name -> warren.v1.StackSpec.ReplicasInFilesEntry
-	32, // 9: warren.v1.StackSecret.spec:type_name -> warren.v1.SecretSpec
-	2,  // 10: warren.v1.StackEntry.stack:type_name -> warren.v1.Stack
-	33, // 11: warren.v1.StackEntry.services:type_name -> warren.v1.ServiceEntry
-	34, // 12: warren.v1.StackEntry.quota:type_name -> warren.v1.StackQuota
-	34, // 13: warren.v1.StackEntry.used:type_name -> warren.v1.StackQuota
-	0,  // 14: warren.v1.StackChange.kind:type_name -> warren.v1.StackObjectKind
-	1,  // 15: warren.v1.StackChange.action:type_name -> warren.v1.StackAction
-	28, // 16: warren.v1.StackChange.before:type_name -> warren.v1.ServiceSpec
-	28, // 17: warren.v1.StackChange.after:type_name -> warren.v1.ServiceSpec
-	4,  // 18: warren.v1.DeployStackRequest.spec:type_name -> warren.v1.StackSpec
-	9,  // 19: warren.v1.DeployStackRequest.value_digests:type_name -> warren.v1.ValueDigest
-	26, // 20: warren.v1.DeployStackRequest.versions:type_name -> warren.v1.DeployStackRequest.VersionsEntry
-	35, // 21: warren.v1.DeployStackRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	2,  // 22: warren.v1.DeployStackResponse.stack:type_name -> warren.v1.Stack
-	7,  // 23: warren.v1.DeployStackResponse.changes:type_name -> warren.v1.StackChange
-	36, // 24: warren.v1.UploadStackValueRequest.kind:type_name -> warren.v1.SecretKind
-	2,  // 25: warren.v1.RollBackStackResponse.stack:type_name -> warren.v1.Stack
-	7,  // 26: warren.v1.RollBackStackResponse.changes:type_name -> warren.v1.StackChange
-	2,  // 27: warren.v1.DeleteStackResponse.stack:type_name -> warren.v1.Stack
-	6,  // 28: warren.v1.ListStacksResponse.stacks:type_name -> warren.v1.StackEntry
-	6,  // 29: warren.v1.GetStackResponse.entry:type_name -> warren.v1.StackEntry
-	3,  // 30: warren.v1.GetStackResponse.deploy:type_name -> warren.v1.StackDeploy
-	3,  // 31: warren.v1.ListStackDeploysResponse.deploys:type_name -> warren.v1.StackDeploy
-	33, // 32: warren.v1.WatchStackResponse.services:type_name -> warren.v1.ServiceEntry
-	8,  // 33: warren.v1.StackService.DeployStack:input_type -> warren.v1.DeployStackRequest
-	11, // 34: warren.v1.StackService.UploadStackValue:input_type -> warren.v1.UploadStackValueRequest
-	13, // 35: warren.v1.StackService.RollBackStack:input_type -> warren.v1.RollBackStackRequest
-	15, // 36: warren.v1.StackService.DeleteStack:input_type -> warren.v1.DeleteStackRequest
-	17, // 37: warren.v1.StackService.ListStacks:input_type -> warren.v1.ListStacksRequest
-	19, // 38: warren.v1.StackService.GetStack:input_type -> warren.v1.GetStackRequest
-	21, // 39: warren.v1.StackService.ListStackDeploys:input_type -> warren.v1.ListStackDeploysRequest
-	23, // 40: warren.v1.StackService.WatchStack:input_type -> warren.v1.WatchStackRequest
-	10, // 41: warren.v1.StackService.DeployStack:output_type -> warren.v1.DeployStackResponse
-	12, // 42: warren.v1.StackService.UploadStackValue:output_type -> warren.v1.UploadStackValueResponse
-	14, // 43: warren.v1.StackService.RollBackStack:output_type -> warren.v1.RollBackStackResponse
-	16, // 44: warren.v1.StackService.DeleteStack:output_type -> warren.v1.DeleteStackResponse
-	18, // 45: warren.v1.StackService.ListStacks:output_type -> warren.v1.ListStacksResponse
-	20, // 46: warren.v1.StackService.GetStack:output_type -> warren.v1.GetStackResponse
-	22, // 47: warren.v1.StackService.ListStackDeploys:output_type -> warren.v1.ListStackDeploysResponse
-	24, // 48: warren.v1.StackService.WatchStack:output_type -> warren.v1.WatchStackResponse
-	41, // [41:49] is the sub-list for method output_type
-	33, // [33:41] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	29, // 0: warren.v1.Stack.meta:type_name -> warren.v1.Meta
+	29, // 1: warren.v1.StackDeploy.meta:type_name -> warren.v1.Meta
+	5,  // 2: warren.v1.StackDeploy.spec:type_name -> warren.v1.StackSpec
+	26, // 3: warren.v1.StackDeploy.pending:type_name -> warren.v1.StackDeploy.PendingEntry
+	4,  // 4: warren.v1.StackDeploy.failures:type_name -> warren.v1.DeployFailure
+	4,  // 5: warren.v1.StackDeploy.earlier_failures:type_name -> warren.v1.DeployFailure
+	30, // 6: warren.v1.DeployFailure.at:type_name -> google.protobuf.Timestamp
+	31, // 7: warren.v1.StackSpec.services:type_name -> warren.v1.ServiceSpec
+	32, // 8: warren.v1.StackSpec.networks:type_name -> warren.v1.NetworkSpec
+	33, // 9: warren.v1.StackSpec.volumes:type_name -> warren.v1.VolumeSpec
+	6,  // 10: warren.v1.StackSpec.secrets:type_name -> warren.v1.StackSecret
+	34, // 11: warren.v1.StackSpec.schedules:type_name -> warren.v1.ScheduleSpec
+	27, // 12: warren.v1.StackSpec.replicas_in_files:type_name -> warren.v1.StackSpec.ReplicasInFilesEntry
+	35, // 13: warren.v1.StackSecret.spec:type_name -> warren.v1.SecretSpec
+	2,  // 14: warren.v1.StackEntry.stack:type_name -> warren.v1.Stack
+	36, // 15: warren.v1.StackEntry.services:type_name -> warren.v1.ServiceEntry
+	37, // 16: warren.v1.StackEntry.quota:type_name -> warren.v1.StackQuota
+	37, // 17: warren.v1.StackEntry.used:type_name -> warren.v1.StackQuota
+	0,  // 18: warren.v1.StackChange.kind:type_name -> warren.v1.StackObjectKind
+	1,  // 19: warren.v1.StackChange.action:type_name -> warren.v1.StackAction
+	31, // 20: warren.v1.StackChange.before:type_name -> warren.v1.ServiceSpec
+	31, // 21: warren.v1.StackChange.after:type_name -> warren.v1.ServiceSpec
+	5,  // 22: warren.v1.DeployStackRequest.spec:type_name -> warren.v1.StackSpec
+	10, // 23: warren.v1.DeployStackRequest.value_digests:type_name -> warren.v1.ValueDigest
+	28, // 24: warren.v1.DeployStackRequest.versions:type_name -> warren.v1.DeployStackRequest.VersionsEntry
+	38, // 25: warren.v1.DeployStackRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	2,  // 26: warren.v1.DeployStackResponse.stack:type_name -> warren.v1.Stack
+	8,  // 27: warren.v1.DeployStackResponse.changes:type_name -> warren.v1.StackChange
+	39, // 28: warren.v1.UploadStackValueRequest.kind:type_name -> warren.v1.SecretKind
+	2,  // 29: warren.v1.RollBackStackResponse.stack:type_name -> warren.v1.Stack
+	8,  // 30: warren.v1.RollBackStackResponse.changes:type_name -> warren.v1.StackChange
+	2,  // 31: warren.v1.DeleteStackResponse.stack:type_name -> warren.v1.Stack
+	7,  // 32: warren.v1.ListStacksResponse.stacks:type_name -> warren.v1.StackEntry
+	7,  // 33: warren.v1.GetStackResponse.entry:type_name -> warren.v1.StackEntry
+	3,  // 34: warren.v1.GetStackResponse.deploy:type_name -> warren.v1.StackDeploy
+	3,  // 35: warren.v1.ListStackDeploysResponse.deploys:type_name -> warren.v1.StackDeploy
+	36, // 36: warren.v1.WatchStackResponse.services:type_name -> warren.v1.ServiceEntry
+	9,  // 37: warren.v1.StackService.DeployStack:input_type -> warren.v1.DeployStackRequest
+	12, // 38: warren.v1.StackService.UploadStackValue:input_type -> warren.v1.UploadStackValueRequest
+	14, // 39: warren.v1.StackService.RollBackStack:input_type -> warren.v1.RollBackStackRequest
+	16, // 40: warren.v1.StackService.DeleteStack:input_type -> warren.v1.DeleteStackRequest
+	18, // 41: warren.v1.StackService.ListStacks:input_type -> warren.v1.ListStacksRequest
+	20, // 42: warren.v1.StackService.GetStack:input_type -> warren.v1.GetStackRequest
+	22, // 43: warren.v1.StackService.ListStackDeploys:input_type -> warren.v1.ListStackDeploysRequest
+	24, // 44: warren.v1.StackService.WatchStack:input_type -> warren.v1.WatchStackRequest
+	11, // 45: warren.v1.StackService.DeployStack:output_type -> warren.v1.DeployStackResponse
+	13, // 46: warren.v1.StackService.UploadStackValue:output_type -> warren.v1.UploadStackValueResponse
+	15, // 47: warren.v1.StackService.RollBackStack:output_type -> warren.v1.RollBackStackResponse
+	17, // 48: warren.v1.StackService.DeleteStack:output_type -> warren.v1.DeleteStackResponse
+	19, // 49: warren.v1.StackService.ListStacks:output_type -> warren.v1.ListStacksResponse
+	21, // 50: warren.v1.StackService.GetStack:output_type -> warren.v1.GetStackResponse
+	23, // 51: warren.v1.StackService.ListStackDeploys:output_type -> warren.v1.ListStackDeploysResponse
+	25, // 52: warren.v1.StackService.WatchStack:output_type -> warren.v1.WatchStackResponse
+	45, // [45:53] is the sub-list for method output_type
+	37, // [37:45] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_stack_proto_init() }
@@ -1929,7 +2038,7 @@ func file_warren_v1_stack_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_stack_proto_rawDesc), len(file_warren_v1_stack_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   25,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

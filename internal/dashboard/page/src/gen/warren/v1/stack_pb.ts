@@ -4,6 +4,8 @@
 
 import type { GenEnum, GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegenv2";
 import { enumDesc, fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
+import type { Timestamp } from "@bufbuild/protobuf/wkt";
+import { file_google_protobuf_timestamp } from "@bufbuild/protobuf/wkt";
 import { file_warren_v1_access } from "./access_pb.ts";
 import type { StackQuota } from "./cluster_pb.ts";
 import { file_warren_v1_cluster } from "./cluster_pb.ts";
@@ -25,7 +27,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/stack.proto.
  */
 export const file_warren_v1_stack: GenFile = /*@__PURE__*/
-  fileDesc("ChV3YXJyZW4vdjEvc3RhY2sucHJvdG8SCXdhcnJlbi52MSJiCgVTdGFjaxIdCgRtZXRhGAEgASgLMg8ud2FycmVuLnYxLk1ldGESDgoGZGVwbG95GAIgASgEEhAKCHJlbW92aW5nGAMgASgIEhgKEHJlbW92aW5nX3ZvbHVtZXMYBCABKAgiogEKC1N0YWNrRGVwbG95Eh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRINCgVzdGFjaxgCIAEoCRIOCgZudW1iZXIYAyABKAQSIgoEc3BlYxgEIAEoCzIULndhcnJlbi52MS5TdGFja1NwZWMSCgoCYnkYBSABKAkSEwoLcm9sbGJhY2tfb2YYBiABKAQSEAoIaW5fcGFydHMYByABKAgijwMKCVN0YWNrU3BlYxIoCghzZXJ2aWNlcxgBIAMoCzIWLndhcnJlbi52MS5TZXJ2aWNlU3BlYxIoCghuZXR3b3JrcxgCIAMoCzIWLndhcnJlbi52MS5OZXR3b3JrU3BlYxImCgd2b2x1bWVzGAMgAygLMhUud2FycmVuLnYxLlZvbHVtZVNwZWMSJwoHc2VjcmV0cxgEIAMoCzIWLndhcnJlbi52MS5TdGFja1NlY3JldBIYChBleHRlcm5hbF92b2x1bWVzGAUgAygJEioKCXNjaGVkdWxlcxgGIAMoCzIXLndhcnJlbi52MS5TY2hlZHVsZVNwZWMSGQoRcmVzdW1lZF9zY2hlZHVsZXMYByADKAkSRAoRcmVwbGljYXNfaW5fZmlsZXMYCCADKAsyKS53YXJyZW4udjEuU3RhY2tTcGVjLlJlcGxpY2FzSW5GaWxlc0VudHJ5GjYKFFJlcGxpY2FzSW5GaWxlc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoCDoCOAEiQwoLU3RhY2tTZWNyZXQSIwoEc3BlYxgBIAEoCzIVLndhcnJlbi52MS5TZWNyZXRTcGVjEg8KB3ZlcnNpb24YAiABKAQizQEKClN0YWNrRW50cnkSHwoFc3RhY2sYASABKAsyEC53YXJyZW4udjEuU3RhY2sSKQoIc2VydmljZXMYAiADKAsyFy53YXJyZW4udjEuU2VydmljZUVudHJ5EhUKDXNlcnZpY2VfY291bnQYAyABKA0SEQoJY29udmVyZ2VkGAQgASgNEiQKBXF1b3RhGAUgASgLMhUud2FycmVuLnYxLlN0YWNrUXVvdGESIwoEdXNlZBgGIAEoCzIVLndhcnJlbi52MS5TdGFja1F1b3RhItQBCgtTdGFja0NoYW5nZRIoCgRraW5kGAEgASgOMhoud2FycmVuLnYxLlN0YWNrT2JqZWN0S2luZBIMCgRuYW1lGAIgASgJEiYKBmFjdGlvbhgDIAEoDjIWLndhcnJlbi52MS5TdGFja0FjdGlvbhImCgZiZWZvcmUYBCABKAsyFi53YXJyZW4udjEuU2VydmljZVNwZWMSJQoFYWZ0ZXIYBSABKAsyFi53YXJyZW4udjEuU2VydmljZVNwZWMSFgoOcmVwbGFjZXNfdGFza3MYBiABKAgi+wIKEkRlcGxveVN0YWNrUmVxdWVzdBIMCgRuYW1lGAEgASgJEiIKBHNwZWMYAiABKAsyFC53YXJyZW4udjEuU3RhY2tTcGVjEg0KBXBydW5lGAMgASgIEg8KB2RyeV9ydW4YBCABKAgSFQoNYWxsb3dfd2FpdGluZxgFIAEoCBIaCg1zZWNyZXRfdmFsdWVzGAYgAygMQgOAAQESMgoNdmFsdWVfZGlnZXN0cxgHIAMoCzIWLndhcnJlbi52MS5WYWx1ZURpZ2VzdEIDgAEBEgwKBHBhcnQYCCABKAgSPQoIdmVyc2lvbnMYCSADKAsyKy53YXJyZW4udjEuRGVwbG95U3RhY2tSZXF1ZXN0LlZlcnNpb25zRW50cnkSLgoJb3ZlcnJpZGVzGAogASgLMhsud2FycmVuLnYxLlJvbGxvdXRPdmVycmlkZXMaLwoNVmVyc2lvbnNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAQ6AjgBIjYKC1ZhbHVlRGlnZXN0EhMKBnNoYTI1NhgBIAEoDEIDgAEBEhIKCnNpemVfYnl0ZXMYAiABKA0iiQEKE0RlcGxveVN0YWNrUmVzcG9uc2USHwoFc3RhY2sYASABKAsyEC53YXJyZW4udjEuU3RhY2sSJwoHY2hhbmdlcxgCIAMoCzIWLndhcnJlbi52MS5TdGFja0NoYW5nZRIQCgh3YXJuaW5ncxgDIAMoCRIWCg5taXNzaW5nX3ZhbHVlcxgEIAMoDSJgChdVcGxvYWRTdGFja1ZhbHVlUmVxdWVzdBIjCgRraW5kGAEgASgOMhUud2FycmVuLnYxLlNlY3JldEtpbmQSDAoEbmFtZRgCIAEoCRISCgV2YWx1ZRgDIAEoDEIDgAEBIhoKGFVwbG9hZFN0YWNrVmFsdWVSZXNwb25zZSJFChRSb2xsQmFja1N0YWNrUmVxdWVzdBIMCgRuYW1lGAEgASgJEg4KBmRlcGxveRgCIAEoBBIPCgdkcnlfcnVuGAMgASgIImEKFVJvbGxCYWNrU3RhY2tSZXNwb25zZRIfCgVzdGFjaxgBIAEoCzIQLndhcnJlbi52MS5TdGFjaxInCgdjaGFuZ2VzGAIgAygLMhYud2FycmVuLnYxLlN0YWNrQ2hhbmdlIl4KEkRlbGV0ZVN0YWNrUmVxdWVzdBIMCgRuYW1lGAEgASgJEg8KB3ZvbHVtZXMYAiABKAgSFQoNdG9nZXRoZXJfd2l0aBgDIAMoCRISCgpvbmx5X2VtcHR5GAQgASgIIkwKE0RlbGV0ZVN0YWNrUmVzcG9uc2USHwoFc3RhY2sYASABKAsyEC53YXJyZW4udjEuU3RhY2sSFAoMa2VwdF92b2x1bWVzGAIgAygJIjoKEUxpc3RTdGFja3NSZXF1ZXN0EhEKCXBhZ2Vfc2l6ZRgBIAEoDRISCgpwYWdlX3Rva2VuGAIgASgJIlQKEkxpc3RTdGFja3NSZXNwb25zZRIlCgZzdGFja3MYASADKAsyFS53YXJyZW4udjEuU3RhY2tFbnRyeRIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAkiHwoPR2V0U3RhY2tSZXF1ZXN0EgwKBG5hbWUYASABKAkiYAoQR2V0U3RhY2tSZXNwb25zZRIkCgVlbnRyeRgBIAEoCzIVLndhcnJlbi52MS5TdGFja0VudHJ5EiYKBmRlcGxveRgCIAEoCzIWLndhcnJlbi52MS5TdGFja0RlcGxveSInChdMaXN0U3RhY2tEZXBsb3lzUmVxdWVzdBIMCgRuYW1lGAEgASgJIkMKGExpc3RTdGFja0RlcGxveXNSZXNwb25zZRInCgdkZXBsb3lzGAEgAygLMhYud2FycmVuLnYxLlN0YWNrRGVwbG95IiEKEVdhdGNoU3RhY2tSZXF1ZXN0EgwKBG5hbWUYASABKAkiXwoSV2F0Y2hTdGFja1Jlc3BvbnNlEikKCHNlcnZpY2VzGAEgAygLMhcud2FycmVuLnYxLlNlcnZpY2VFbnRyeRIPCgdyZW1vdmVkGAIgAygJEg0KBWVuZGVkGAMgASgIKuwBCg9TdGFja09iamVjdEtpbmQSIQodU1RBQ0tfT0JKRUNUX0tJTkRfVU5TUEVDSUZJRUQQABIdChlTVEFDS19PQkpFQ1RfS0lORF9TRVJWSUNFEAESHQoZU1RBQ0tfT0JKRUNUX0tJTkRfTkVUV09SSxACEhwKGFNUQUNLX09CSkVDVF9LSU5EX1ZPTFVNRRADEhwKGFNUQUNLX09CSkVDVF9LSU5EX1NFQ1JFVBAEEhwKGFNUQUNLX09CSkVDVF9LSU5EX0NPTkZJRxAFEh4KGlNUQUNLX09CSkVDVF9LSU5EX1NDSEVEVUxFEAYqpQEKC1N0YWNrQWN0aW9uEhwKGFNUQUNLX0FDVElPTl9VTlNQRUNJRklFRBAAEhUKEVNUQUNLX0FDVElPTl9LRUVQEAESFwoTU1RBQ0tfQUNUSU9OX0NSRUFURRACEhcKE1NUQUNLX0FDVElPTl9VUERBVEUQAxIXChNTVEFDS19BQ1RJT05fUkVNT1ZFEAQSFgoSU1RBQ0tfQUNUSU9OX0xFQVZFEAUyiwYKDFN0YWNrU2VydmljZRJaCgtEZXBsb3lTdGFjaxIdLndhcnJlbi52MS5EZXBsb3lTdGFja1JlcXVlc3QaHi53YXJyZW4udjEuRGVwbG95U3RhY2tSZXNwb25zZSIMyqUZCAoEAgMHCBgBEmkKEFVwbG9hZFN0YWNrVmFsdWUSIi53YXJyZW4udjEuVXBsb2FkU3RhY2tWYWx1ZVJlcXVlc3QaIy53YXJyZW4udjEuVXBsb2FkU3RhY2tWYWx1ZVJlc3BvbnNlIgzKpRkICgQCAwcIGAESYAoNUm9sbEJhY2tTdGFjaxIfLndhcnJlbi52MS5Sb2xsQmFja1N0YWNrUmVxdWVzdBogLndhcnJlbi52MS5Sb2xsQmFja1N0YWNrUmVzcG9uc2UiDMqlGQgKBAIDBwgYARJZCgtEZWxldGVTdGFjaxIdLndhcnJlbi52MS5EZWxldGVTdGFja1JlcXVlc3QaHi53YXJyZW4udjEuRGVsZXRlU3RhY2tSZXNwb25zZSILyqUZBwoDAgMHGAESWAoKTGlzdFN0YWNrcxIcLndhcnJlbi52MS5MaXN0U3RhY2tzUmVxdWVzdBodLndhcnJlbi52MS5MaXN0U3RhY2tzUmVzcG9uc2UiDZACAcqlGQYKBAECAwcSUwoIR2V0U3RhY2sSGi53YXJyZW4udjEuR2V0U3RhY2tSZXF1ZXN0Ghsud2FycmVuLnYxLkdldFN0YWNrUmVzcG9uc2UiDpACAcqlGQcKBQECAwcIEmsKEExpc3RTdGFja0RlcGxveXMSIi53YXJyZW4udjEuTGlzdFN0YWNrRGVwbG95c1JlcXVlc3QaIy53YXJyZW4udjEuTGlzdFN0YWNrRGVwbG95c1Jlc3BvbnNlIg6QAgHKpRkHCgUBAgMHCBJbCgpXYXRjaFN0YWNrEhwud2FycmVuLnYxLldhdGNoU3RhY2tSZXF1ZXN0Gh0ud2FycmVuLnYxLldhdGNoU3RhY2tSZXNwb25zZSIOkAIByqUZBwoFAQIDBwgwAUIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_warren_v1_access, file_warren_v1_cluster, file_warren_v1_meta, file_warren_v1_network, file_warren_v1_schedule, file_warren_v1_secret, file_warren_v1_service, file_warren_v1_volume]);
+  fileDesc("ChV3YXJyZW4vdjEvc3RhY2sucHJvdG8SCXdhcnJlbi52MSJiCgVTdGFjaxIdCgRtZXRhGAEgASgLMg8ud2FycmVuLnYxLk1ldGESDgoGZGVwbG95GAIgASgEEhAKCHJlbW92aW5nGAMgASgIEhgKEHJlbW92aW5nX3ZvbHVtZXMYBCABKAgi6AIKC1N0YWNrRGVwbG95Eh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRINCgVzdGFjaxgCIAEoCRIOCgZudW1iZXIYAyABKAQSIgoEc3BlYxgEIAEoCzIULndhcnJlbi52MS5TdGFja1NwZWMSCgoCYnkYBSABKAkSEwoLcm9sbGJhY2tfb2YYBiABKAQSEAoIaW5fcGFydHMYByABKAgSNAoHcGVuZGluZxgIIAMoCzIjLndhcnJlbi52MS5TdGFja0RlcGxveS5QZW5kaW5nRW50cnkSKgoIZmFpbHVyZXMYCSADKAsyGC53YXJyZW4udjEuRGVwbG95RmFpbHVyZRIyChBlYXJsaWVyX2ZhaWx1cmVzGAogAygLMhgud2FycmVuLnYxLkRlcGxveUZhaWx1cmUaLgoMUGVuZGluZ0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoBDoCOAEiWQoNRGVwbG95RmFpbHVyZRIPCgdzZXJ2aWNlGAEgASgJEg8KB21lc3NhZ2UYAiABKAkSJgoCYXQYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wIo8DCglTdGFja1NwZWMSKAoIc2VydmljZXMYASADKAsyFi53YXJyZW4udjEuU2VydmljZVNwZWMSKAoIbmV0d29ya3MYAiADKAsyFi53YXJyZW4udjEuTmV0d29ya1NwZWMSJgoHdm9sdW1lcxgDIAMoCzIVLndhcnJlbi52MS5Wb2x1bWVTcGVjEicKB3NlY3JldHMYBCADKAsyFi53YXJyZW4udjEuU3RhY2tTZWNyZXQSGAoQZXh0ZXJuYWxfdm9sdW1lcxgFIAMoCRIqCglzY2hlZHVsZXMYBiADKAsyFy53YXJyZW4udjEuU2NoZWR1bGVTcGVjEhkKEXJlc3VtZWRfc2NoZWR1bGVzGAcgAygJEkQKEXJlcGxpY2FzX2luX2ZpbGVzGAggAygLMikud2FycmVuLnYxLlN0YWNrU3BlYy5SZXBsaWNhc0luRmlsZXNFbnRyeRo2ChRSZXBsaWNhc0luRmlsZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAg6AjgBIkMKC1N0YWNrU2VjcmV0EiMKBHNwZWMYASABKAsyFS53YXJyZW4udjEuU2VjcmV0U3BlYxIPCgd2ZXJzaW9uGAIgASgEIs0BCgpTdGFja0VudHJ5Eh8KBXN0YWNrGAEgASgLMhAud2FycmVuLnYxLlN0YWNrEikKCHNlcnZpY2VzGAIgAygLMhcud2FycmVuLnYxLlNlcnZpY2VFbnRyeRIVCg1zZXJ2aWNlX2NvdW50GAMgASgNEhEKCWNvbnZlcmdlZBgEIAEoDRIkCgVxdW90YRgFIAEoCzIVLndhcnJlbi52MS5TdGFja1F1b3RhEiMKBHVzZWQYBiABKAsyFS53YXJyZW4udjEuU3RhY2tRdW90YSLUAQoLU3RhY2tDaGFuZ2USKAoEa2luZBgBIAEoDjIaLndhcnJlbi52MS5TdGFja09iamVjdEtpbmQSDAoEbmFtZRgCIAEoCRImCgZhY3Rpb24YAyABKA4yFi53YXJyZW4udjEuU3RhY2tBY3Rpb24SJgoGYmVmb3JlGAQgASgLMhYud2FycmVuLnYxLlNlcnZpY2VTcGVjEiUKBWFmdGVyGAUgASgLMhYud2FycmVuLnYxLlNlcnZpY2VTcGVjEhYKDnJlcGxhY2VzX3Rhc2tzGAYgASgIIvsCChJEZXBsb3lTdGFja1JlcXVlc3QSDAoEbmFtZRgBIAEoCRIiCgRzcGVjGAIgASgLMhQud2FycmVuLnYxLlN0YWNrU3BlYxINCgVwcnVuZRgDIAEoCBIPCgdkcnlfcnVuGAQgASgIEhUKDWFsbG93X3dhaXRpbmcYBSABKAgSGgoNc2VjcmV0X3ZhbHVlcxgGIAMoDEIDgAEBEjIKDXZhbHVlX2RpZ2VzdHMYByADKAsyFi53YXJyZW4udjEuVmFsdWVEaWdlc3RCA4ABARIMCgRwYXJ0GAggASgIEj0KCHZlcnNpb25zGAkgAygLMisud2FycmVuLnYxLkRlcGxveVN0YWNrUmVxdWVzdC5WZXJzaW9uc0VudHJ5Ei4KCW92ZXJyaWRlcxgKIAEoCzIbLndhcnJlbi52MS5Sb2xsb3V0T3ZlcnJpZGVzGi8KDVZlcnNpb25zRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgEOgI4ASI2CgtWYWx1ZURpZ2VzdBITCgZzaGEyNTYYASABKAxCA4ABARISCgpzaXplX2J5dGVzGAIgASgNIokBChNEZXBsb3lTdGFja1Jlc3BvbnNlEh8KBXN0YWNrGAEgASgLMhAud2FycmVuLnYxLlN0YWNrEicKB2NoYW5nZXMYAiADKAsyFi53YXJyZW4udjEuU3RhY2tDaGFuZ2USEAoId2FybmluZ3MYAyADKAkSFgoObWlzc2luZ192YWx1ZXMYBCADKA0iYAoXVXBsb2FkU3RhY2tWYWx1ZVJlcXVlc3QSIwoEa2luZBgBIAEoDjIVLndhcnJlbi52MS5TZWNyZXRLaW5kEgwKBG5hbWUYAiABKAkSEgoFdmFsdWUYAyABKAxCA4ABASIaChhVcGxvYWRTdGFja1ZhbHVlUmVzcG9uc2UiRQoUUm9sbEJhY2tTdGFja1JlcXVlc3QSDAoEbmFtZRgBIAEoCRIOCgZkZXBsb3kYAiABKAQSDwoHZHJ5X3J1bhgDIAEoCCJhChVSb2xsQmFja1N0YWNrUmVzcG9uc2USHwoFc3RhY2sYASABKAsyEC53YXJyZW4udjEuU3RhY2sSJwoHY2hhbmdlcxgCIAMoCzIWLndhcnJlbi52MS5TdGFja0NoYW5nZSJeChJEZWxldGVTdGFja1JlcXVlc3QSDAoEbmFtZRgBIAEoCRIPCgd2b2x1bWVzGAIgASgIEhUKDXRvZ2V0aGVyX3dpdGgYAyADKAkSEgoKb25seV9lbXB0eRgEIAEoCCJMChNEZWxldGVTdGFja1Jlc3BvbnNlEh8KBXN0YWNrGAEgASgLMhAud2FycmVuLnYxLlN0YWNrEhQKDGtlcHRfdm9sdW1lcxgCIAMoCSI6ChFMaXN0U3RhY2tzUmVxdWVzdBIRCglwYWdlX3NpemUYASABKA0SEgoKcGFnZV90b2tlbhgCIAEoCSJUChJMaXN0U3RhY2tzUmVzcG9uc2USJQoGc3RhY2tzGAEgAygLMhUud2FycmVuLnYxLlN0YWNrRW50cnkSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJIh8KD0dldFN0YWNrUmVxdWVzdBIMCgRuYW1lGAEgASgJImAKEEdldFN0YWNrUmVzcG9uc2USJAoFZW50cnkYASABKAsyFS53YXJyZW4udjEuU3RhY2tFbnRyeRImCgZkZXBsb3kYAiABKAsyFi53YXJyZW4udjEuU3RhY2tEZXBsb3kiJwoXTGlzdFN0YWNrRGVwbG95c1JlcXVlc3QSDAoEbmFtZRgBIAEoCSJDChhMaXN0U3RhY2tEZXBsb3lzUmVzcG9uc2USJwoHZGVwbG95cxgBIAMoCzIWLndhcnJlbi52MS5TdGFja0RlcGxveSIhChFXYXRjaFN0YWNrUmVxdWVzdBIMCgRuYW1lGAEgASgJIl8KEldhdGNoU3RhY2tSZXNwb25zZRIpCghzZXJ2aWNlcxgBIAMoCzIXLndhcnJlbi52MS5TZXJ2aWNlRW50cnkSDwoHcmVtb3ZlZBgCIAMoCRINCgVlbmRlZBgDIAEoCCrsAQoPU3RhY2tPYmplY3RLaW5kEiEKHVNUQUNLX09CSkVDVF9LSU5EX1VOU1BFQ0lGSUVEEAASHQoZU1RBQ0tfT0JKRUNUX0tJTkRfU0VSVklDRRABEh0KGVNUQUNLX09CSkVDVF9LSU5EX05FVFdPUksQAhIcChhTVEFDS19PQkpFQ1RfS0lORF9WT0xVTUUQAxIcChhTVEFDS19PQkpFQ1RfS0lORF9TRUNSRVQQBBIcChhTVEFDS19PQkpFQ1RfS0lORF9DT05GSUcQBRIeChpTVEFDS19PQkpFQ1RfS0lORF9TQ0hFRFVMRRAGKqUBCgtTdGFja0FjdGlvbhIcChhTVEFDS19BQ1RJT05fVU5TUEVDSUZJRUQQABIVChFTVEFDS19BQ1RJT05fS0VFUBABEhcKE1NUQUNLX0FDVElPTl9DUkVBVEUQAhIXChNTVEFDS19BQ1RJT05fVVBEQVRFEAMSFwoTU1RBQ0tfQUNUSU9OX1JFTU9WRRAEEhYKElNUQUNLX0FDVElPTl9MRUFWRRAFMosGCgxTdGFja1NlcnZpY2USWgoLRGVwbG95U3RhY2sSHS53YXJyZW4udjEuRGVwbG95U3RhY2tSZXF1ZXN0Gh4ud2FycmVuLnYxLkRlcGxveVN0YWNrUmVzcG9uc2UiDMqlGQgKBAIDBwgYARJpChBVcGxvYWRTdGFja1ZhbHVlEiIud2FycmVuLnYxLlVwbG9hZFN0YWNrVmFsdWVSZXF1ZXN0GiMud2FycmVuLnYxLlVwbG9hZFN0YWNrVmFsdWVSZXNwb25zZSIMyqUZCAoEAgMHCBgBEmAKDVJvbGxCYWNrU3RhY2sSHy53YXJyZW4udjEuUm9sbEJhY2tTdGFja1JlcXVlc3QaIC53YXJyZW4udjEuUm9sbEJhY2tTdGFja1Jlc3BvbnNlIgzKpRkICgQCAwcIGAESWQoLRGVsZXRlU3RhY2sSHS53YXJyZW4udjEuRGVsZXRlU3RhY2tSZXF1ZXN0Gh4ud2FycmVuLnYxLkRlbGV0ZVN0YWNrUmVzcG9uc2UiC8qlGQcKAwIDBxgBElgKCkxpc3RTdGFja3MSHC53YXJyZW4udjEuTGlzdFN0YWNrc1JlcXVlc3QaHS53YXJyZW4udjEuTGlzdFN0YWNrc1Jlc3BvbnNlIg2QAgHKpRkGCgQBAgMHElMKCEdldFN0YWNrEhoud2FycmVuLnYxLkdldFN0YWNrUmVxdWVzdBobLndhcnJlbi52MS5HZXRTdGFja1Jlc3BvbnNlIg6QAgHKpRkHCgUBAgMHCBJrChBMaXN0U3RhY2tEZXBsb3lzEiIud2FycmVuLnYxLkxpc3RTdGFja0RlcGxveXNSZXF1ZXN0GiMud2FycmVuLnYxLkxpc3RTdGFja0RlcGxveXNSZXNwb25zZSIOkAIByqUZBwoFAQIDBwgSWwoKV2F0Y2hTdGFjaxIcLndhcnJlbi52MS5XYXRjaFN0YWNrUmVxdWVzdBodLndhcnJlbi52MS5XYXRjaFN0YWNrUmVzcG9uc2UiDpACAcqlGQcKBQECAwcIMAFCM1oxZ2l0aHViLmNvbS9jdWVtYnkvd2FycmVuL3Byb3RvL3dhcnJlbi92MTt3YXJyZW52MWIGcHJvdG8z", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_cluster, file_warren_v1_meta, file_warren_v1_network, file_warren_v1_schedule, file_warren_v1_secret, file_warren_v1_service, file_warren_v1_volume]);
 
 /**
  * A group of services that are deployed together, with their networks, secrets, configs and
@@ -72,7 +74,7 @@ export const StackSchema: GenMessage<Stack> = /*@__PURE__*/
   messageDesc(file_warren_v1_stack, 0);
 
 /**
- * What was deployed at one time. It does not change, unless in_parts is set.
+ * What was deployed at one time, and the result. The content does not change, unless in_parts is set.
  *
  * @generated from message warren.v1.StackDeploy
  */
@@ -121,6 +123,28 @@ export type StackDeploy = Message<"warren.v1.StackDeploy"> & {
    * @generated from field: bool in_parts = 7;
    */
   inParts: boolean;
+
+  /**
+   * The revisions that the deploy has given to services, by the names of the services. Empty once the
+   * results of all of them are known.
+   *
+   * @generated from field: map<string, uint64> pending = 8;
+   */
+  pending: { [key: string]: bigint };
+
+  /**
+   * The services with which the deploy has failed. At most 20.
+   *
+   * @generated from field: repeated warren.v1.DeployFailure failures = 9;
+   */
+  failures: DeployFailure[];
+
+  /**
+   * The failures of the last attempt that has failed, if the same content was deployed again after it.
+   *
+   * @generated from field: repeated warren.v1.DeployFailure earlier_failures = 10;
+   */
+  earlierFailures: DeployFailure[];
 };
 
 /**
@@ -129,6 +153,37 @@ export type StackDeploy = Message<"warren.v1.StackDeploy"> & {
  */
 export const StackDeploySchema: GenMessage<StackDeploy> = /*@__PURE__*/
   messageDesc(file_warren_v1_stack, 1);
+
+/**
+ * Why a deploy has failed with one of its services.
+ *
+ * @generated from message warren.v1.DeployFailure
+ */
+export type DeployFailure = Message<"warren.v1.DeployFailure"> & {
+  /**
+   * @generated from field: string service = 1;
+   */
+  service: string;
+
+  /**
+   * The reason, as text.
+   *
+   * @generated from field: string message = 2;
+   */
+  message: string;
+
+  /**
+   * @generated from field: google.protobuf.Timestamp at = 3;
+   */
+  at?: Timestamp | undefined;
+};
+
+/**
+ * Describes the message warren.v1.DeployFailure.
+ * Use `create(DeployFailureSchema)` to create a new message.
+ */
+export const DeployFailureSchema: GenMessage<DeployFailure> = /*@__PURE__*/
+  messageDesc(file_warren_v1_stack, 2);
 
 /**
  * The content of a stack. All names are the full names, such as shop_web for the service web of the
@@ -193,7 +248,7 @@ export type StackSpec = Message<"warren.v1.StackSpec"> & {
  * Use `create(StackSpecSchema)` to create a new message.
  */
 export const StackSpecSchema: GenMessage<StackSpec> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 2);
+  messageDesc(file_warren_v1_stack, 3);
 
 /**
  * A secret or a config of a stack.
@@ -219,7 +274,7 @@ export type StackSecret = Message<"warren.v1.StackSecret"> & {
  * Use `create(StackSecretSchema)` to create a new message.
  */
 export const StackSecretSchema: GenMessage<StackSecret> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 3);
+  messageDesc(file_warren_v1_stack, 4);
 
 /**
  * A stack and its services.
@@ -271,7 +326,7 @@ export type StackEntry = Message<"warren.v1.StackEntry"> & {
  * Use `create(StackEntrySchema)` to create a new message.
  */
 export const StackEntrySchema: GenMessage<StackEntry> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 4);
+  messageDesc(file_warren_v1_stack, 5);
 
 /**
  * What a deploy does to one object of the stack.
@@ -319,7 +374,7 @@ export type StackChange = Message<"warren.v1.StackChange"> & {
  * Use `create(StackChangeSchema)` to create a new message.
  */
 export const StackChangeSchema: GenMessage<StackChange> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 5);
+  messageDesc(file_warren_v1_stack, 6);
 
 /**
  * @generated from message warren.v1.DeployStackRequest
@@ -405,7 +460,7 @@ export type DeployStackRequest = Message<"warren.v1.DeployStackRequest"> & {
  * Use `create(DeployStackRequestSchema)` to create a new message.
  */
 export const DeployStackRequestSchema: GenMessage<DeployStackRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 6);
+  messageDesc(file_warren_v1_stack, 7);
 
 /**
  * Identifies the value of a secret or a config.
@@ -429,7 +484,7 @@ export type ValueDigest = Message<"warren.v1.ValueDigest"> & {
  * Use `create(ValueDigestSchema)` to create a new message.
  */
 export const ValueDigestSchema: GenMessage<ValueDigest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 7);
+  messageDesc(file_warren_v1_stack, 8);
 
 /**
  * @generated from message warren.v1.DeployStackResponse
@@ -467,7 +522,7 @@ export type DeployStackResponse = Message<"warren.v1.DeployStackResponse"> & {
  * Use `create(DeployStackResponseSchema)` to create a new message.
  */
 export const DeployStackResponseSchema: GenMessage<DeployStackResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 8);
+  messageDesc(file_warren_v1_stack, 9);
 
 /**
  * @generated from message warren.v1.UploadStackValueRequest
@@ -498,7 +553,7 @@ export type UploadStackValueRequest = Message<"warren.v1.UploadStackValueRequest
  * Use `create(UploadStackValueRequestSchema)` to create a new message.
  */
 export const UploadStackValueRequestSchema: GenMessage<UploadStackValueRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 9);
+  messageDesc(file_warren_v1_stack, 10);
 
 /**
  * @generated from message warren.v1.UploadStackValueResponse
@@ -511,7 +566,7 @@ export type UploadStackValueResponse = Message<"warren.v1.UploadStackValueRespon
  * Use `create(UploadStackValueResponseSchema)` to create a new message.
  */
 export const UploadStackValueResponseSchema: GenMessage<UploadStackValueResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 10);
+  messageDesc(file_warren_v1_stack, 11);
 
 /**
  * @generated from message warren.v1.RollBackStackRequest
@@ -542,7 +597,7 @@ export type RollBackStackRequest = Message<"warren.v1.RollBackStackRequest"> & {
  * Use `create(RollBackStackRequestSchema)` to create a new message.
  */
 export const RollBackStackRequestSchema: GenMessage<RollBackStackRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 11);
+  messageDesc(file_warren_v1_stack, 12);
 
 /**
  * @generated from message warren.v1.RollBackStackResponse
@@ -564,7 +619,7 @@ export type RollBackStackResponse = Message<"warren.v1.RollBackStackResponse"> &
  * Use `create(RollBackStackResponseSchema)` to create a new message.
  */
 export const RollBackStackResponseSchema: GenMessage<RollBackStackResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 12);
+  messageDesc(file_warren_v1_stack, 13);
 
 /**
  * @generated from message warren.v1.DeleteStackRequest
@@ -604,7 +659,7 @@ export type DeleteStackRequest = Message<"warren.v1.DeleteStackRequest"> & {
  * Use `create(DeleteStackRequestSchema)` to create a new message.
  */
 export const DeleteStackRequestSchema: GenMessage<DeleteStackRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 13);
+  messageDesc(file_warren_v1_stack, 14);
 
 /**
  * @generated from message warren.v1.DeleteStackResponse
@@ -628,7 +683,7 @@ export type DeleteStackResponse = Message<"warren.v1.DeleteStackResponse"> & {
  * Use `create(DeleteStackResponseSchema)` to create a new message.
  */
 export const DeleteStackResponseSchema: GenMessage<DeleteStackResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 14);
+  messageDesc(file_warren_v1_stack, 15);
 
 /**
  * @generated from message warren.v1.ListStacksRequest
@@ -654,7 +709,7 @@ export type ListStacksRequest = Message<"warren.v1.ListStacksRequest"> & {
  * Use `create(ListStacksRequestSchema)` to create a new message.
  */
 export const ListStacksRequestSchema: GenMessage<ListStacksRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 15);
+  messageDesc(file_warren_v1_stack, 16);
 
 /**
  * @generated from message warren.v1.ListStacksResponse
@@ -678,7 +733,7 @@ export type ListStacksResponse = Message<"warren.v1.ListStacksResponse"> & {
  * Use `create(ListStacksResponseSchema)` to create a new message.
  */
 export const ListStacksResponseSchema: GenMessage<ListStacksResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 16);
+  messageDesc(file_warren_v1_stack, 17);
 
 /**
  * @generated from message warren.v1.GetStackRequest
@@ -695,7 +750,7 @@ export type GetStackRequest = Message<"warren.v1.GetStackRequest"> & {
  * Use `create(GetStackRequestSchema)` to create a new message.
  */
 export const GetStackRequestSchema: GenMessage<GetStackRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 17);
+  messageDesc(file_warren_v1_stack, 18);
 
 /**
  * @generated from message warren.v1.GetStackResponse
@@ -719,7 +774,7 @@ export type GetStackResponse = Message<"warren.v1.GetStackResponse"> & {
  * Use `create(GetStackResponseSchema)` to create a new message.
  */
 export const GetStackResponseSchema: GenMessage<GetStackResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 18);
+  messageDesc(file_warren_v1_stack, 19);
 
 /**
  * @generated from message warren.v1.ListStackDeploysRequest
@@ -736,7 +791,7 @@ export type ListStackDeploysRequest = Message<"warren.v1.ListStackDeploysRequest
  * Use `create(ListStackDeploysRequestSchema)` to create a new message.
  */
 export const ListStackDeploysRequestSchema: GenMessage<ListStackDeploysRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 19);
+  messageDesc(file_warren_v1_stack, 20);
 
 /**
  * @generated from message warren.v1.ListStackDeploysResponse
@@ -753,7 +808,7 @@ export type ListStackDeploysResponse = Message<"warren.v1.ListStackDeploysRespon
  * Use `create(ListStackDeploysResponseSchema)` to create a new message.
  */
 export const ListStackDeploysResponseSchema: GenMessage<ListStackDeploysResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 20);
+  messageDesc(file_warren_v1_stack, 21);
 
 /**
  * @generated from message warren.v1.WatchStackRequest
@@ -770,7 +825,7 @@ export type WatchStackRequest = Message<"warren.v1.WatchStackRequest"> & {
  * Use `create(WatchStackRequestSchema)` to create a new message.
  */
 export const WatchStackRequestSchema: GenMessage<WatchStackRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 21);
+  messageDesc(file_warren_v1_stack, 22);
 
 /**
  * @generated from message warren.v1.WatchStackResponse
@@ -803,7 +858,7 @@ export type WatchStackResponse = Message<"warren.v1.WatchStackResponse"> & {
  * Use `create(WatchStackResponseSchema)` to create a new message.
  */
 export const WatchStackResponseSchema: GenMessage<WatchStackResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 22);
+  messageDesc(file_warren_v1_stack, 23);
 
 /**
  * @generated from enum warren.v1.StackObjectKind
