@@ -457,7 +457,15 @@ type TaskSpec struct {
 	Health *HealthCheck `protobuf:"bytes,9,opt,name=health,proto3" json:"health,omitempty"`
 	// The program starts when a user attaches to the task, and is stopped when the user's connection
 	// ends. The task fails if no user attaches within two minutes.
-	Attached      bool `protobuf:"varint,10,opt,name=attached,proto3" json:"attached,omitempty"`
+	Attached bool `protobuf:"varint,10,opt,name=attached,proto3" json:"attached,omitempty"`
+	// Containers that must succeed, one after the other, before the program starts for the first time.
+	PreStart []*Step `protobuf:"bytes,11,rep,name=pre_start,json=preStart,proto3" json:"pre_start,omitempty"`
+	// Commands that run in the container after each start of the program, one after the other. The task
+	// serves only when they have succeeded. If one fails, the program is stopped and counts as failed.
+	PostStart []*Hook `protobuf:"bytes,12,rep,name=post_start,json=postStart,proto3" json:"post_start,omitempty"`
+	// Commands that run in the container before the program receives its stop signal, one after the
+	// other. Together they are limited to the stop grace period, but to at least 10 s.
+	PreStop       []*Hook `protobuf:"bytes,13,rep,name=pre_stop,json=preStop,proto3" json:"pre_stop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -562,6 +570,194 @@ func (x *TaskSpec) GetAttached() bool {
 	return false
 }
 
+func (x *TaskSpec) GetPreStart() []*Step {
+	if x != nil {
+		return x.PreStart
+	}
+	return nil
+}
+
+func (x *TaskSpec) GetPostStart() []*Hook {
+	if x != nil {
+		return x.PostStart
+	}
+	return nil
+}
+
+func (x *TaskSpec) GetPreStop() []*Hook {
+	if x != nil {
+		return x.PreStop
+	}
+	return nil
+}
+
+// A container that runs to its end before the program of a task starts. It has the settings of the
+// task's container, except those that it sets itself.
+type Step struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The fields that differ from the task's container. `env` is added to the variables of the task's
+	// container; other fields replace its values. The step's own mounts and secrets are in the task's
+	// container: see Mount.step and SecretUse.step.
+	Container *ContainerSpec `protobuf:"bytes,1,opt,name=container,proto3" json:"container,omitempty"`
+	// The fields of the task's container that the step does not inherit, such as read_only.
+	Reset_ []string `protobuf:"bytes,2,rep,name=reset,proto3" json:"reset,omitempty"`
+	// Unset: the limits of the task.
+	Limits *Resources `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
+	// Unspecified: the network of the task.
+	Network NetworkMode `protobuf:"varint,4,opt,name=network,proto3,enum=warren.v1.NetworkMode" json:"network,omitempty"`
+	// The step runs in each task. Otherwise it runs once for each revision, in one of the tasks.
+	PerReplica    bool `protobuf:"varint,5,opt,name=per_replica,json=perReplica,proto3" json:"per_replica,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Step) Reset() {
+	*x = Step{}
+	mi := &file_warren_v1_container_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Step) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Step) ProtoMessage() {}
+
+func (x *Step) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_container_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Step.ProtoReflect.Descriptor instead.
+func (*Step) Descriptor() ([]byte, []int) {
+	return file_warren_v1_container_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Step) GetContainer() *ContainerSpec {
+	if x != nil {
+		return x.Container
+	}
+	return nil
+}
+
+func (x *Step) GetReset_() []string {
+	if x != nil {
+		return x.Reset_
+	}
+	return nil
+}
+
+func (x *Step) GetLimits() *Resources {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
+func (x *Step) GetNetwork() NetworkMode {
+	if x != nil {
+		return x.Network
+	}
+	return NetworkMode_NETWORK_MODE_UNSPECIFIED
+}
+
+func (x *Step) GetPerReplica() bool {
+	if x != nil {
+		return x.PerReplica
+	}
+	return false
+}
+
+// A command that runs in the container of a task.
+type Hook struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The program and its arguments.
+	Command []string `protobuf:"bytes,1,rep,name=command,proto3" json:"command,omitempty"`
+	// A name or uid, optionally followed by :group or :gid. Default: the user of the task's program.
+	User string `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	// Give the command all capabilities. ClusterSpec.forbid_privileged forbids it.
+	Privileged bool `protobuf:"varint,3,opt,name=privileged,proto3" json:"privileged,omitempty"`
+	// An absolute path in the container. Default: the working directory of the task's program.
+	Workdir string `protobuf:"bytes,4,opt,name=workdir,proto3" json:"workdir,omitempty"`
+	// Environment variables as KEY=VALUE. They are added to those of the task's program.
+	Env           []string `protobuf:"bytes,5,rep,name=env,proto3" json:"env,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Hook) Reset() {
+	*x = Hook{}
+	mi := &file_warren_v1_container_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Hook) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Hook) ProtoMessage() {}
+
+func (x *Hook) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_container_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Hook.ProtoReflect.Descriptor instead.
+func (*Hook) Descriptor() ([]byte, []int) {
+	return file_warren_v1_container_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Hook) GetCommand() []string {
+	if x != nil {
+		return x.Command
+	}
+	return nil
+}
+
+func (x *Hook) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *Hook) GetPrivileged() bool {
+	if x != nil {
+		return x.Privileged
+	}
+	return false
+}
+
+func (x *Hook) GetWorkdir() string {
+	if x != nil {
+		return x.Workdir
+	}
+	return ""
+}
+
+func (x *Hook) GetEnv() []string {
+	if x != nil {
+		return x.Env
+	}
+	return nil
+}
+
 // A published port.
 type PortSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -584,7 +780,7 @@ type PortSpec struct {
 
 func (x *PortSpec) Reset() {
 	*x = PortSpec{}
-	mi := &file_warren_v1_container_proto_msgTypes[1]
+	mi := &file_warren_v1_container_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -596,7 +792,7 @@ func (x *PortSpec) String() string {
 func (*PortSpec) ProtoMessage() {}
 
 func (x *PortSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_container_proto_msgTypes[1]
+	mi := &file_warren_v1_container_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -609,7 +805,7 @@ func (x *PortSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PortSpec.ProtoReflect.Descriptor instead.
 func (*PortSpec) Descriptor() ([]byte, []int) {
-	return file_warren_v1_container_proto_rawDescGZIP(), []int{1}
+	return file_warren_v1_container_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PortSpec) GetName() string {
@@ -658,7 +854,7 @@ func (x *PortSpec) GetClientAddress() ClientAddress {
 type ContainerSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The image, as Docker users write it: nginx, registry.example:5000/team/app:1.2 or
-	// name@sha256:….
+	// name@sha256:…. Only a Step may leave it empty.
 	Image string `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
 	// Replaces the entrypoint of the image.
 	Command []string `protobuf:"bytes,2,rep,name=command,proto3" json:"command,omitempty"`
@@ -732,7 +928,7 @@ type ContainerSpec struct {
 
 func (x *ContainerSpec) Reset() {
 	*x = ContainerSpec{}
-	mi := &file_warren_v1_container_proto_msgTypes[2]
+	mi := &file_warren_v1_container_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -744,7 +940,7 @@ func (x *ContainerSpec) String() string {
 func (*ContainerSpec) ProtoMessage() {}
 
 func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_container_proto_msgTypes[2]
+	mi := &file_warren_v1_container_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -757,7 +953,7 @@ func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerSpec.ProtoReflect.Descriptor instead.
 func (*ContainerSpec) Descriptor() ([]byte, []int) {
-	return file_warren_v1_container_proto_rawDescGZIP(), []int{2}
+	return file_warren_v1_container_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ContainerSpec) GetImage() string {
@@ -982,7 +1178,7 @@ type HostEntry struct {
 
 func (x *HostEntry) Reset() {
 	*x = HostEntry{}
-	mi := &file_warren_v1_container_proto_msgTypes[3]
+	mi := &file_warren_v1_container_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -994,7 +1190,7 @@ func (x *HostEntry) String() string {
 func (*HostEntry) ProtoMessage() {}
 
 func (x *HostEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_container_proto_msgTypes[3]
+	mi := &file_warren_v1_container_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1007,7 +1203,7 @@ func (x *HostEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostEntry.ProtoReflect.Descriptor instead.
 func (*HostEntry) Descriptor() ([]byte, []int) {
-	return file_warren_v1_container_proto_rawDescGZIP(), []int{3}
+	return file_warren_v1_container_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HostEntry) GetName() string {
@@ -1040,7 +1236,7 @@ type DnsConfig struct {
 
 func (x *DnsConfig) Reset() {
 	*x = DnsConfig{}
-	mi := &file_warren_v1_container_proto_msgTypes[4]
+	mi := &file_warren_v1_container_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1052,7 +1248,7 @@ func (x *DnsConfig) String() string {
 func (*DnsConfig) ProtoMessage() {}
 
 func (x *DnsConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_container_proto_msgTypes[4]
+	mi := &file_warren_v1_container_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1065,7 +1261,7 @@ func (x *DnsConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DnsConfig.ProtoReflect.Descriptor instead.
 func (*DnsConfig) Descriptor() ([]byte, []int) {
-	return file_warren_v1_container_proto_rawDescGZIP(), []int{4}
+	return file_warren_v1_container_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DnsConfig) GetServers() []string {
@@ -1105,7 +1301,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_warren_v1_container_proto_msgTypes[5]
+	mi := &file_warren_v1_container_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1117,7 +1313,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_container_proto_msgTypes[5]
+	mi := &file_warren_v1_container_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1130,7 +1326,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_warren_v1_container_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_container_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Device) GetSource() string {
@@ -1174,14 +1370,17 @@ type Mount struct {
 	// tmpfs: more options. `exec`, `suid` and `dev` allow what a tmpfs otherwise forbids: to start
 	// programs, to start them with the rights of their owner, and to use devices. uid=ID and gid=ID
 	// set the owner and the group.
-	TmpfsOptions  []string `protobuf:"bytes,8,rep,name=tmpfs_options,json=tmpfsOptions,proto3" json:"tmpfs_options,omitempty"`
+	TmpfsOptions []string `protobuf:"bytes,8,rep,name=tmpfs_options,json=tmpfsOptions,proto3" json:"tmpfs_options,omitempty"`
+	// Only the step of TaskSpec.pre_start with this number (1, 2, 3 …) has the mount. 0: the program has
+	// it, and all steps that have no mount of their own with the same target.
+	Step          uint32 `protobuf:"varint,9,opt,name=step,proto3" json:"step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_warren_v1_container_proto_msgTypes[6]
+	mi := &file_warren_v1_container_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1193,7 +1392,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_container_proto_msgTypes[6]
+	mi := &file_warren_v1_container_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1206,7 +1405,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_warren_v1_container_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_container_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Mount) GetType() MountType {
@@ -1265,6 +1464,13 @@ func (x *Mount) GetTmpfsOptions() []string {
 	return nil
 }
 
+func (x *Mount) GetStep() uint32 {
+	if x != nil {
+		return x.Step
+	}
+	return 0
+}
+
 // How a volume is mounted, and how it is created if it does not exist yet.
 type VolumeMount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1282,7 +1488,7 @@ type VolumeMount struct {
 
 func (x *VolumeMount) Reset() {
 	*x = VolumeMount{}
-	mi := &file_warren_v1_container_proto_msgTypes[7]
+	mi := &file_warren_v1_container_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1294,7 +1500,7 @@ func (x *VolumeMount) String() string {
 func (*VolumeMount) ProtoMessage() {}
 
 func (x *VolumeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_container_proto_msgTypes[7]
+	mi := &file_warren_v1_container_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1307,7 +1513,7 @@ func (x *VolumeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeMount.ProtoReflect.Descriptor instead.
 func (*VolumeMount) Descriptor() ([]byte, []int) {
-	return file_warren_v1_container_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_container_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *VolumeMount) GetNoCopy() bool {
@@ -1360,7 +1566,7 @@ type Ulimit struct {
 
 func (x *Ulimit) Reset() {
 	*x = Ulimit{}
-	mi := &file_warren_v1_container_proto_msgTypes[8]
+	mi := &file_warren_v1_container_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1372,7 +1578,7 @@ func (x *Ulimit) String() string {
 func (*Ulimit) ProtoMessage() {}
 
 func (x *Ulimit) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_container_proto_msgTypes[8]
+	mi := &file_warren_v1_container_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1385,7 +1591,7 @@ func (x *Ulimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimit.ProtoReflect.Descriptor instead.
 func (*Ulimit) Descriptor() ([]byte, []int) {
-	return file_warren_v1_container_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_container_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Ulimit) GetName() string {
@@ -1431,7 +1637,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_warren_v1_container_proto_msgTypes[9]
+	mi := &file_warren_v1_container_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1443,7 +1649,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_container_proto_msgTypes[9]
+	mi := &file_warren_v1_container_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1456,7 +1662,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_warren_v1_container_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_container_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RestartPolicy) GetCondition() RestartCondition {
@@ -1517,7 +1723,7 @@ type LogOptions struct {
 
 func (x *LogOptions) Reset() {
 	*x = LogOptions{}
-	mi := &file_warren_v1_container_proto_msgTypes[10]
+	mi := &file_warren_v1_container_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1529,7 +1735,7 @@ func (x *LogOptions) String() string {
 func (*LogOptions) ProtoMessage() {}
 
 func (x *LogOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_container_proto_msgTypes[10]
+	mi := &file_warren_v1_container_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1542,7 +1748,7 @@ func (x *LogOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogOptions.ProtoReflect.Descriptor instead.
 func (*LogOptions) Descriptor() ([]byte, []int) {
-	return file_warren_v1_container_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_container_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LogOptions) GetMaxSizeBytes() int64 {
@@ -1584,7 +1790,7 @@ var File_warren_v1_container_proto protoreflect.FileDescriptor
 
 const file_warren_v1_container_proto_rawDesc = "" +
 	"\n" +
-	"\x19warren/v1/container.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x16warren/v1/health.proto\x1a\x17warren/v1/network.proto\x1a\x14warren/v1/node.proto\x1a\x16warren/v1/secret.proto\"\xec\x03\n" +
+	"\x19warren/v1/container.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x16warren/v1/health.proto\x1a\x17warren/v1/network.proto\x1a\x14warren/v1/node.proto\x1a\x16warren/v1/secret.proto\"\x94\x05\n" +
 	"\bTaskSpec\x12>\n" +
 	"\tcontainer\x18\x01 \x01(\v2\x18.warren.v1.ContainerSpecB\x06\xbaH\x03\xc8\x01\x01R\tcontainer\x12,\n" +
 	"\x06limits\x18\x02 \x01(\v2\x14.warren.v1.ResourcesR\x06limits\x128\n" +
@@ -1597,7 +1803,26 @@ const file_warren_v1_container_proto_rawDesc = "" +
 	"host_ports\x18\b \x03(\v2\x13.warren.v1.PortSpecB\t\xbaH\x06\x92\x01\x03\x10\x80\x02R\thostPorts\x12.\n" +
 	"\x06health\x18\t \x01(\v2\x16.warren.v1.HealthCheckR\x06health\x12\x1a\n" +
 	"\battached\x18\n" +
-	" \x01(\bR\battached\"\xc8\x02\n" +
+	" \x01(\bR\battached\x126\n" +
+	"\tpre_start\x18\v \x03(\v2\x0f.warren.v1.StepB\b\xbaH\x05\x92\x01\x02\x10 R\bpreStart\x128\n" +
+	"\n" +
+	"post_start\x18\f \x03(\v2\x0f.warren.v1.HookB\b\xbaH\x05\x92\x01\x02\x10 R\tpostStart\x124\n" +
+	"\bpre_stop\x18\r \x03(\v2\x0f.warren.v1.HookB\b\xbaH\x05\x92\x01\x02\x10 R\apreStop\"\xef\x01\n" +
+	"\x04Step\x126\n" +
+	"\tcontainer\x18\x01 \x01(\v2\x18.warren.v1.ContainerSpecR\tcontainer\x12$\n" +
+	"\x05reset\x18\x02 \x03(\tB\x0e\xbaH\v\x92\x01\b\x10@\"\x04r\x02\x18@R\x05reset\x12,\n" +
+	"\x06limits\x18\x03 \x01(\v2\x14.warren.v1.ResourcesR\x06limits\x12:\n" +
+	"\anetwork\x18\x04 \x01(\x0e2\x16.warren.v1.NetworkModeB\b\xbaH\x05\x82\x01\x02\x10\x01R\anetwork\x12\x1f\n" +
+	"\vper_replica\x18\x05 \x01(\bR\n" +
+	"perReplica\"\xda\x01\n" +
+	"\x04Hook\x12+\n" +
+	"\acommand\x18\x01 \x03(\tB\x11\xbaH\x0e\x92\x01\v\x10\x80\b\"\x06r\x04(\x80\x80\bR\acommand\x12\x1c\n" +
+	"\x04user\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x04user\x12\x1e\n" +
+	"\n" +
+	"privileged\x18\x03 \x01(\bR\n" +
+	"privileged\x12,\n" +
+	"\aworkdir\x18\x04 \x01(\tB\x12\xbaH\x0fr\r\x18\x80 2\b^(/.*)?$R\aworkdir\x129\n" +
+	"\x03env\x18\x05 \x03(\tB'\xbaH$\x92\x01!\x10\x80 \"\x1cr\x1a(\x80\x80\b2\x14^[^=\\x00]+=[^\\x00]*$R\x03env\"\xc8\x02\n" +
 	"\bPortSpec\x12B\n" +
 	"\x04name\x18\x01 \x01(\tB.\xbaH+\xd8\x01\x01r&2$^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$R\x04name\x129\n" +
 	"\bprotocol\x18\x02 \x01(\x0e2\x13.warren.v1.ProtocolB\b\xbaH\x05\x82\x01\x02\x10\x01R\bprotocol\x12#\n" +
@@ -1605,10 +1830,9 @@ const file_warren_v1_container_proto_rawDesc = "" +
 	"\tpublished\x18\x04 \x01(\rB\t\xbaH\x06*\x04\x18\xff\xff\x03R\tpublished\x12$\n" +
 	"\aaddress\x18\x05 \x01(\tB\n" +
 	"\xbaH\a\xd8\x01\x01r\x02p\x01R\aaddress\x12I\n" +
-	"\x0eclient_address\x18\x06 \x01(\x0e2\x18.warren.v1.ClientAddressB\b\xbaH\x05\x82\x01\x02\x10\x01R\rclientAddress\"\x99\r\n" +
-	"\rContainerSpec\x12 \n" +
-	"\x05image\x18\x01 \x01(\tB\n" +
-	"\xbaH\ar\x05\x10\x01\x18\x80\bR\x05image\x12+\n" +
+	"\x0eclient_address\x18\x06 \x01(\x0e2\x18.warren.v1.ClientAddressB\b\xbaH\x05\x82\x01\x02\x10\x01R\rclientAddress\"\x97\r\n" +
+	"\rContainerSpec\x12\x1e\n" +
+	"\x05image\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\x05image\x12+\n" +
 	"\acommand\x18\x02 \x03(\tB\x11\xbaH\x0e\x92\x01\v\x10\x80\b\"\x06r\x04(\x80\x80\bR\acommand\x12%\n" +
 	"\x04args\x18\x03 \x03(\tB\x11\xbaH\x0e\x92\x01\v\x10\x80\b\"\x06r\x04(\x80\x80\bR\x04args\x129\n" +
 	"\x03env\x18\x04 \x03(\tB'\xbaH$\x92\x01!\x10\x80 \"\x1cr\x1a(\x80\x80\b2\x14^[^=\\x00]+=[^\\x00]*$R\x03env\x12,\n" +
@@ -1660,7 +1884,7 @@ const file_warren_v1_container_proto_rawDesc = "" +
 	"\x06source\x18\x01 \x01(\tB\x0f\xbaH\fr\n" +
 	"\x18\x80 2\x05^/.+$R\x06source\x12*\n" +
 	"\x06target\x18\x02 \x01(\tB\x12\xbaH\x0fr\r\x18\x80 2\b^(/.+)?$R\x06target\x125\n" +
-	"\vpermissions\x18\x03 \x01(\tB\x13\xbaH\x10r\x0e2\f^[rwm]{0,3}$R\vpermissions\"\xdc\x04\n" +
+	"\vpermissions\x18\x03 \x01(\tB\x13\xbaH\x10r\x0e2\f^[rwm]{0,3}$R\vpermissions\"\xf0\x04\n" +
 	"\x05Mount\x124\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x14.warren.v1.MountTypeB\n" +
 	"\xbaH\a\x82\x01\x04\x10\x01 \x00R\x04type\x12 \n" +
@@ -1672,7 +1896,8 @@ const file_warren_v1_container_proto_rawDesc = "" +
 	"\n" +
 	"tmpfs_mode\x18\x06 \x01(\rB\b\xbaH\x05*\x03\x18\xff\x1fR\ttmpfsMode\x12.\n" +
 	"\x06volume\x18\a \x01(\v2\x16.warren.v1.VolumeMountR\x06volume\x123\n" +
-	"\rtmpfs_options\x18\b \x03(\tB\x0e\xbaH\v\x92\x01\b\x10\b\"\x04r\x02\x18 R\ftmpfsOptions:\xf3\x01\xbaH\xef\x01\x1a\xec\x01\n" +
+	"\rtmpfs_options\x18\b \x03(\tB\x0e\xbaH\v\x92\x01\b\x10\b\"\x04r\x02\x18 R\ftmpfsOptions\x12\x12\n" +
+	"\x04step\x18\t \x01(\rR\x04step:\xf3\x01\xbaH\xef\x01\x1a\xec\x01\n" +
 	"\fmount.source\x12ja bind mount needs an absolute path as source, a tmpfs has no source, and the source of a volume is a name\x1apthis.type == 1 ? this.source.startsWith('/') : this.type == 2 ? this.source == '' : !this.source.startsWith('/')\"\x91\x03\n" +
 	"\vVolumeMount\x12\x17\n" +
 	"\ano_copy\x18\x01 \x01(\bR\x06noCopy\x12\"\n" +
@@ -1764,7 +1989,7 @@ func file_warren_v1_container_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_container_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_warren_v1_container_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_warren_v1_container_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_warren_v1_container_proto_goTypes = []any{
 	(ClientAddress)(0),          // 0: warren.v1.ClientAddress
 	(DockerSocket)(0),           // 1: warren.v1.DockerSocket
@@ -1774,65 +1999,73 @@ var file_warren_v1_container_proto_goTypes = []any{
 	(RestartCondition)(0),       // 5: warren.v1.RestartCondition
 	(LogDriver)(0),              // 6: warren.v1.LogDriver
 	(*TaskSpec)(nil),            // 7: warren.v1.TaskSpec
-	(*PortSpec)(nil),            // 8: warren.v1.PortSpec
-	(*ContainerSpec)(nil),       // 9: warren.v1.ContainerSpec
-	(*HostEntry)(nil),           // 10: warren.v1.HostEntry
-	(*DnsConfig)(nil),           // 11: warren.v1.DnsConfig
-	(*Device)(nil),              // 12: warren.v1.Device
-	(*Mount)(nil),               // 13: warren.v1.Mount
-	(*VolumeMount)(nil),         // 14: warren.v1.VolumeMount
-	(*Ulimit)(nil),              // 15: warren.v1.Ulimit
-	(*RestartPolicy)(nil),       // 16: warren.v1.RestartPolicy
-	(*LogOptions)(nil),          // 17: warren.v1.LogOptions
-	nil,                         // 18: warren.v1.ContainerSpec.LabelsEntry
-	nil,                         // 19: warren.v1.ContainerSpec.SysctlsEntry
-	nil,                         // 20: warren.v1.VolumeMount.OptionsEntry
-	nil,                         // 21: warren.v1.VolumeMount.LabelsEntry
-	nil,                         // 22: warren.v1.LogOptions.OptionsEntry
-	(*Resources)(nil),           // 23: warren.v1.Resources
-	(*HealthCheck)(nil),         // 24: warren.v1.HealthCheck
-	(Protocol)(0),               // 25: warren.v1.Protocol
-	(*durationpb.Duration)(nil), // 26: google.protobuf.Duration
-	(*SecretUse)(nil),           // 27: warren.v1.SecretUse
+	(*Step)(nil),                // 8: warren.v1.Step
+	(*Hook)(nil),                // 9: warren.v1.Hook
+	(*PortSpec)(nil),            // 10: warren.v1.PortSpec
+	(*ContainerSpec)(nil),       // 11: warren.v1.ContainerSpec
+	(*HostEntry)(nil),           // 12: warren.v1.HostEntry
+	(*DnsConfig)(nil),           // 13: warren.v1.DnsConfig
+	(*Device)(nil),              // 14: warren.v1.Device
+	(*Mount)(nil),               // 15: warren.v1.Mount
+	(*VolumeMount)(nil),         // 16: warren.v1.VolumeMount
+	(*Ulimit)(nil),              // 17: warren.v1.Ulimit
+	(*RestartPolicy)(nil),       // 18: warren.v1.RestartPolicy
+	(*LogOptions)(nil),          // 19: warren.v1.LogOptions
+	nil,                         // 20: warren.v1.ContainerSpec.LabelsEntry
+	nil,                         // 21: warren.v1.ContainerSpec.SysctlsEntry
+	nil,                         // 22: warren.v1.VolumeMount.OptionsEntry
+	nil,                         // 23: warren.v1.VolumeMount.LabelsEntry
+	nil,                         // 24: warren.v1.LogOptions.OptionsEntry
+	(*Resources)(nil),           // 25: warren.v1.Resources
+	(*HealthCheck)(nil),         // 26: warren.v1.HealthCheck
+	(Protocol)(0),               // 27: warren.v1.Protocol
+	(*durationpb.Duration)(nil), // 28: google.protobuf.Duration
+	(*SecretUse)(nil),           // 29: warren.v1.SecretUse
 }
 var file_warren_v1_container_proto_depIdxs = []int32{
-	9,  // 0: warren.v1.TaskSpec.container:type_name -> warren.v1.ContainerSpec
-	23, // 1: warren.v1.TaskSpec.limits:type_name -> warren.v1.Resources
-	23, // 2: warren.v1.TaskSpec.reservations:type_name -> warren.v1.Resources
-	16, // 3: warren.v1.TaskSpec.restart:type_name -> warren.v1.RestartPolicy
+	11, // 0: warren.v1.TaskSpec.container:type_name -> warren.v1.ContainerSpec
+	25, // 1: warren.v1.TaskSpec.limits:type_name -> warren.v1.Resources
+	25, // 2: warren.v1.TaskSpec.reservations:type_name -> warren.v1.Resources
+	18, // 3: warren.v1.TaskSpec.restart:type_name -> warren.v1.RestartPolicy
 	4,  // 4: warren.v1.TaskSpec.network:type_name -> warren.v1.NetworkMode
-	17, // 5: warren.v1.TaskSpec.log:type_name -> warren.v1.LogOptions
-	8,  // 6: warren.v1.TaskSpec.host_ports:type_name -> warren.v1.PortSpec
-	24, // 7: warren.v1.TaskSpec.health:type_name -> warren.v1.HealthCheck
-	25, // 8: warren.v1.PortSpec.protocol:type_name -> warren.v1.Protocol
-	0,  // 9: warren.v1.PortSpec.client_address:type_name -> warren.v1.ClientAddress
-	13, // 10: warren.v1.ContainerSpec.mounts:type_name -> warren.v1.Mount
-	18, // 11: warren.v1.ContainerSpec.labels:type_name -> warren.v1.ContainerSpec.LabelsEntry
-	15, // 12: warren.v1.ContainerSpec.ulimits:type_name -> warren.v1.Ulimit
-	19, // 13: warren.v1.ContainerSpec.sysctls:type_name -> warren.v1.ContainerSpec.SysctlsEntry
-	26, // 14: warren.v1.ContainerSpec.stop_grace_period:type_name -> google.protobuf.Duration
-	2,  // 15: warren.v1.ContainerSpec.seccomp:type_name -> warren.v1.SeccompProfile
-	26, // 16: warren.v1.ContainerSpec.drain_period:type_name -> google.protobuf.Duration
-	27, // 17: warren.v1.ContainerSpec.secrets:type_name -> warren.v1.SecretUse
-	10, // 18: warren.v1.ContainerSpec.hosts:type_name -> warren.v1.HostEntry
-	11, // 19: warren.v1.ContainerSpec.dns:type_name -> warren.v1.DnsConfig
-	12, // 20: warren.v1.ContainerSpec.devices:type_name -> warren.v1.Device
-	1,  // 21: warren.v1.ContainerSpec.docker_socket:type_name -> warren.v1.DockerSocket
-	3,  // 22: warren.v1.Mount.type:type_name -> warren.v1.MountType
-	14, // 23: warren.v1.Mount.volume:type_name -> warren.v1.VolumeMount
-	20, // 24: warren.v1.VolumeMount.options:type_name -> warren.v1.VolumeMount.OptionsEntry
-	21, // 25: warren.v1.VolumeMount.labels:type_name -> warren.v1.VolumeMount.LabelsEntry
-	5,  // 26: warren.v1.RestartPolicy.condition:type_name -> warren.v1.RestartCondition
-	26, // 27: warren.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	26, // 28: warren.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	26, // 29: warren.v1.RestartPolicy.window:type_name -> google.protobuf.Duration
-	6,  // 30: warren.v1.LogOptions.driver:type_name -> warren.v1.LogDriver
-	22, // 31: warren.v1.LogOptions.options:type_name -> warren.v1.LogOptions.OptionsEntry
-	32, // [32:32] is the sub-list for method output_type
-	32, // [32:32] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	19, // 5: warren.v1.TaskSpec.log:type_name -> warren.v1.LogOptions
+	10, // 6: warren.v1.TaskSpec.host_ports:type_name -> warren.v1.PortSpec
+	26, // 7: warren.v1.TaskSpec.health:type_name -> warren.v1.HealthCheck
+	8,  // 8: warren.v1.TaskSpec.pre_start:type_name -> warren.v1.Step
+	9,  // 9: warren.v1.TaskSpec.post_start:type_name -> warren.v1.Hook
+	9,  // 10: warren.v1.TaskSpec.pre_stop:type_name -> warren.v1.Hook
+	11, // 11: warren.v1.Step.container:type_name -> warren.v1.ContainerSpec
+	25, // 12: warren.v1.Step.limits:type_name -> warren.v1.Resources
+	4,  // 13: warren.v1.Step.network:type_name -> warren.v1.NetworkMode
+	27, // 14: warren.v1.PortSpec.protocol:type_name -> warren.v1.Protocol
+	0,  // 15: warren.v1.PortSpec.client_address:type_name -> warren.v1.ClientAddress
+	15, // 16: warren.v1.ContainerSpec.mounts:type_name -> warren.v1.Mount
+	20, // 17: warren.v1.ContainerSpec.labels:type_name -> warren.v1.ContainerSpec.LabelsEntry
+	17, // 18: warren.v1.ContainerSpec.ulimits:type_name -> warren.v1.Ulimit
+	21, // 19: warren.v1.ContainerSpec.sysctls:type_name -> warren.v1.ContainerSpec.SysctlsEntry
+	28, // 20: warren.v1.ContainerSpec.stop_grace_period:type_name -> google.protobuf.Duration
+	2,  // 21: warren.v1.ContainerSpec.seccomp:type_name -> warren.v1.SeccompProfile
+	28, // 22: warren.v1.ContainerSpec.drain_period:type_name -> google.protobuf.Duration
+	29, // 23: warren.v1.ContainerSpec.secrets:type_name -> warren.v1.SecretUse
+	12, // 24: warren.v1.ContainerSpec.hosts:type_name -> warren.v1.HostEntry
+	13, // 25: warren.v1.ContainerSpec.dns:type_name -> warren.v1.DnsConfig
+	14, // 26: warren.v1.ContainerSpec.devices:type_name -> warren.v1.Device
+	1,  // 27: warren.v1.ContainerSpec.docker_socket:type_name -> warren.v1.DockerSocket
+	3,  // 28: warren.v1.Mount.type:type_name -> warren.v1.MountType
+	16, // 29: warren.v1.Mount.volume:type_name -> warren.v1.VolumeMount
+	22, // 30: warren.v1.VolumeMount.options:type_name -> warren.v1.VolumeMount.OptionsEntry
+	23, // 31: warren.v1.VolumeMount.labels:type_name -> warren.v1.VolumeMount.LabelsEntry
+	5,  // 32: warren.v1.RestartPolicy.condition:type_name -> warren.v1.RestartCondition
+	28, // 33: warren.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	28, // 34: warren.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	28, // 35: warren.v1.RestartPolicy.window:type_name -> google.protobuf.Duration
+	6,  // 36: warren.v1.LogOptions.driver:type_name -> warren.v1.LogDriver
+	24, // 37: warren.v1.LogOptions.options:type_name -> warren.v1.LogOptions.OptionsEntry
+	38, // [38:38] is the sub-list for method output_type
+	38, // [38:38] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_container_proto_init() }
@@ -1844,14 +2077,14 @@ func file_warren_v1_container_proto_init() {
 	file_warren_v1_network_proto_init()
 	file_warren_v1_node_proto_init()
 	file_warren_v1_secret_proto_init()
-	file_warren_v1_container_proto_msgTypes[9].OneofWrappers = []any{}
+	file_warren_v1_container_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_container_proto_rawDesc), len(file_warren_v1_container_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   16,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

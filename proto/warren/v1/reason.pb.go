@@ -121,7 +121,7 @@ const (
 	ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE ReasonCode = 40
 	// Clearly more web requests fail with the new revision than with the old one.
 	ReasonCode_REASON_CODE_ROLLOUT_REQUESTS_FAILED ReasonCode = 41
-	// A command that runs before or after the start of the program has failed.
+	// A step of pre_start, or a command of post_start or pre_stop, has failed. The field `hook` has details.
 	ReasonCode_REASON_CODE_HOOK_FAILED ReasonCode = 42
 )
 
@@ -426,6 +426,7 @@ type Reason struct {
 	//	*Reason_Dependency
 	//	*Reason_Certificate
 	//	*Reason_Disk
+	//	*Reason_Hook
 	Details isReason_Details `protobuf_oneof:"details"`
 	// The message of the container runtime, a registry or the network. At most 512 bytes.
 	Text          string `protobuf:"bytes,10,opt,name=text,proto3" json:"text,omitempty"`
@@ -576,6 +577,15 @@ func (x *Reason) GetDisk() *DiskReason {
 	return nil
 }
 
+func (x *Reason) GetHook() *HookReason {
+	if x != nil {
+		if x, ok := x.Details.(*Reason_Hook); ok {
+			return x.Hook
+		}
+	}
+	return nil
+}
+
 func (x *Reason) GetText() string {
 	if x != nil {
 		return x.Text
@@ -631,6 +641,10 @@ type Reason_Disk struct {
 	Disk *DiskReason `protobuf:"bytes,13,opt,name=disk,proto3,oneof"`
 }
 
+type Reason_Hook struct {
+	Hook *HookReason `protobuf:"bytes,14,opt,name=hook,proto3,oneof"`
+}
+
 func (*Reason_Placement) isReason_Details() {}
 
 func (*Reason_Image) isReason_Details() {}
@@ -652,6 +666,8 @@ func (*Reason_Dependency) isReason_Details() {}
 func (*Reason_Certificate) isReason_Details() {}
 
 func (*Reason_Disk) isReason_Details() {}
+
+func (*Reason_Hook) isReason_Details() {}
 
 // The filters that refused the nodes of the cluster.
 type PlacementReason struct {
@@ -1230,6 +1246,88 @@ func (x *ExitReason) GetMemoryLimit() int64 {
 	return 0
 }
 
+// Which step or command has failed, and how. If it could not be started, Reason.text has the cause.
+type HookReason struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The field of TaskSpec: pre_start, post_start or pre_stop.
+	List string `protobuf:"bytes,1,opt,name=list,proto3" json:"list,omitempty"`
+	// The position in this list: 1, 2, 3 …
+	Number uint32 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	// The exit code.
+	Code uint32 `protobuf:"varint,3,opt,name=code,proto3" json:"code,omitempty"`
+	// Set if it was killed because it ran for longer than this time.
+	Timeout *durationpb.Duration `protobuf:"bytes,4,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	// The step has failed in another task, and this task has waited for it.
+	Elsewhere     bool `protobuf:"varint,5,opt,name=elsewhere,proto3" json:"elsewhere,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HookReason) Reset() {
+	*x = HookReason{}
+	mi := &file_warren_v1_reason_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HookReason) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HookReason) ProtoMessage() {}
+
+func (x *HookReason) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_reason_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HookReason.ProtoReflect.Descriptor instead.
+func (*HookReason) Descriptor() ([]byte, []int) {
+	return file_warren_v1_reason_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *HookReason) GetList() string {
+	if x != nil {
+		return x.List
+	}
+	return ""
+}
+
+func (x *HookReason) GetNumber() uint32 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *HookReason) GetCode() uint32 {
+	if x != nil {
+		return x.Code
+	}
+	return 0
+}
+
+func (x *HookReason) GetTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
+
+func (x *HookReason) GetElsewhere() bool {
+	if x != nil {
+		return x.Elsewhere
+	}
+	return false
+}
+
 // The node that a task has lost, or waits for.
 type NodeReason struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1246,7 +1344,7 @@ type NodeReason struct {
 
 func (x *NodeReason) Reset() {
 	*x = NodeReason{}
-	mi := &file_warren_v1_reason_proto_msgTypes[9]
+	mi := &file_warren_v1_reason_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1258,7 +1356,7 @@ func (x *NodeReason) String() string {
 func (*NodeReason) ProtoMessage() {}
 
 func (x *NodeReason) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_reason_proto_msgTypes[9]
+	mi := &file_warren_v1_reason_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1271,7 +1369,7 @@ func (x *NodeReason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReason.ProtoReflect.Descriptor instead.
 func (*NodeReason) Descriptor() ([]byte, []int) {
-	return file_warren_v1_reason_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_reason_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NodeReason) GetNode() string {
@@ -1335,7 +1433,7 @@ type RolloutReason struct {
 
 func (x *RolloutReason) Reset() {
 	*x = RolloutReason{}
-	mi := &file_warren_v1_reason_proto_msgTypes[10]
+	mi := &file_warren_v1_reason_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1347,7 +1445,7 @@ func (x *RolloutReason) String() string {
 func (*RolloutReason) ProtoMessage() {}
 
 func (x *RolloutReason) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_reason_proto_msgTypes[10]
+	mi := &file_warren_v1_reason_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1360,7 +1458,7 @@ func (x *RolloutReason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutReason.ProtoReflect.Descriptor instead.
 func (*RolloutReason) Descriptor() ([]byte, []int) {
-	return file_warren_v1_reason_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_reason_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RolloutReason) GetFailed() uint32 {
@@ -1469,7 +1567,7 @@ type DependencyReason struct {
 
 func (x *DependencyReason) Reset() {
 	*x = DependencyReason{}
-	mi := &file_warren_v1_reason_proto_msgTypes[11]
+	mi := &file_warren_v1_reason_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1481,7 +1579,7 @@ func (x *DependencyReason) String() string {
 func (*DependencyReason) ProtoMessage() {}
 
 func (x *DependencyReason) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_reason_proto_msgTypes[11]
+	mi := &file_warren_v1_reason_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1494,7 +1592,7 @@ func (x *DependencyReason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DependencyReason.ProtoReflect.Descriptor instead.
 func (*DependencyReason) Descriptor() ([]byte, []int) {
-	return file_warren_v1_reason_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_reason_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DependencyReason) GetService() string {
@@ -1534,7 +1632,7 @@ type CertificateReason struct {
 
 func (x *CertificateReason) Reset() {
 	*x = CertificateReason{}
-	mi := &file_warren_v1_reason_proto_msgTypes[12]
+	mi := &file_warren_v1_reason_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1546,7 +1644,7 @@ func (x *CertificateReason) String() string {
 func (*CertificateReason) ProtoMessage() {}
 
 func (x *CertificateReason) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_reason_proto_msgTypes[12]
+	mi := &file_warren_v1_reason_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1559,7 +1657,7 @@ func (x *CertificateReason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateReason.ProtoReflect.Descriptor instead.
 func (*CertificateReason) Descriptor() ([]byte, []int) {
-	return file_warren_v1_reason_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_reason_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CertificateReason) GetHost() string {
@@ -1594,7 +1692,7 @@ var File_warren_v1_reason_proto protoreflect.FileDescriptor
 
 const file_warren_v1_reason_proto_rawDesc = "" +
 	"\n" +
-	"\x16warren/v1/reason.proto\x12\twarren.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1awarren/v1/comparison.proto\x1a\x1awarren/v1/dependency.proto\"\x9b\x05\n" +
+	"\x16warren/v1/reason.proto\x12\twarren.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1awarren/v1/comparison.proto\x1a\x1awarren/v1/dependency.proto\"\xc8\x05\n" +
 	"\x06Reason\x12)\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x15.warren.v1.ReasonCodeR\x04code\x12:\n" +
 	"\tplacement\x18\x02 \x01(\v2\x1a.warren.v1.PlacementReasonH\x00R\tplacement\x12.\n" +
@@ -1609,7 +1707,8 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"dependency\x18\v \x01(\v2\x1b.warren.v1.DependencyReasonH\x00R\n" +
 	"dependency\x12@\n" +
 	"\vcertificate\x18\f \x01(\v2\x1c.warren.v1.CertificateReasonH\x00R\vcertificate\x12+\n" +
-	"\x04disk\x18\r \x01(\v2\x15.warren.v1.DiskReasonH\x00R\x04disk\x12\x12\n" +
+	"\x04disk\x18\r \x01(\v2\x15.warren.v1.DiskReasonH\x00R\x04disk\x12+\n" +
+	"\x04hook\x18\x0e \x01(\v2\x15.warren.v1.HookReasonH\x00R\x04hook\x12\x12\n" +
 	"\x04text\x18\n" +
 	" \x01(\tR\x04textB\t\n" +
 	"\adetails\"\x86\x01\n" +
@@ -1654,7 +1753,14 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"ExitReason\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\tR\x06signal\x12!\n" +
-	"\fmemory_limit\x18\x03 \x01(\x03R\vmemoryLimit\"\xae\x01\n" +
+	"\fmemory_limit\x18\x03 \x01(\x03R\vmemoryLimit\"\x9f\x01\n" +
+	"\n" +
+	"HookReason\x12\x12\n" +
+	"\x04list\x18\x01 \x01(\tR\x04list\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
+	"\x04code\x18\x03 \x01(\rR\x04code\x123\n" +
+	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x1c\n" +
+	"\telsewhere\x18\x05 \x01(\bR\telsewhere\"\xae\x01\n" +
 	"\n" +
 	"NodeReason\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x129\n" +
@@ -1772,7 +1878,7 @@ func file_warren_v1_reason_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_reason_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_warren_v1_reason_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_warren_v1_reason_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_warren_v1_reason_proto_goTypes = []any{
 	(ReasonCode)(0),               // 0: warren.v1.ReasonCode
 	(NodeFilter)(0),               // 1: warren.v1.NodeFilter
@@ -1786,14 +1892,15 @@ var file_warren_v1_reason_proto_goTypes = []any{
 	(*ListeningReason)(nil),       // 9: warren.v1.ListeningReason
 	(*HealthReason)(nil),          // 10: warren.v1.HealthReason
 	(*ExitReason)(nil),            // 11: warren.v1.ExitReason
-	(*NodeReason)(nil),            // 12: warren.v1.NodeReason
-	(*RolloutReason)(nil),         // 13: warren.v1.RolloutReason
-	(*DependencyReason)(nil),      // 14: warren.v1.DependencyReason
-	(*CertificateReason)(nil),     // 15: warren.v1.CertificateReason
-	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
-	(*RequestComparison)(nil),     // 18: warren.v1.RequestComparison
-	(DependencyCondition)(0),      // 19: warren.v1.DependencyCondition
+	(*HookReason)(nil),            // 12: warren.v1.HookReason
+	(*NodeReason)(nil),            // 13: warren.v1.NodeReason
+	(*RolloutReason)(nil),         // 14: warren.v1.RolloutReason
+	(*DependencyReason)(nil),      // 15: warren.v1.DependencyReason
+	(*CertificateReason)(nil),     // 16: warren.v1.CertificateReason
+	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 18: google.protobuf.Duration
+	(*RequestComparison)(nil),     // 19: warren.v1.RequestComparison
+	(DependencyCondition)(0),      // 20: warren.v1.DependencyCondition
 }
 var file_warren_v1_reason_proto_depIdxs = []int32{
 	0,  // 0: warren.v1.Reason.code:type_name -> warren.v1.ReasonCode
@@ -1803,26 +1910,28 @@ var file_warren_v1_reason_proto_depIdxs = []int32{
 	9,  // 4: warren.v1.Reason.listening:type_name -> warren.v1.ListeningReason
 	10, // 5: warren.v1.Reason.health:type_name -> warren.v1.HealthReason
 	11, // 6: warren.v1.Reason.exit:type_name -> warren.v1.ExitReason
-	12, // 7: warren.v1.Reason.node:type_name -> warren.v1.NodeReason
-	13, // 8: warren.v1.Reason.rollout:type_name -> warren.v1.RolloutReason
-	14, // 9: warren.v1.Reason.dependency:type_name -> warren.v1.DependencyReason
-	15, // 10: warren.v1.Reason.certificate:type_name -> warren.v1.CertificateReason
+	13, // 7: warren.v1.Reason.node:type_name -> warren.v1.NodeReason
+	14, // 8: warren.v1.Reason.rollout:type_name -> warren.v1.RolloutReason
+	15, // 9: warren.v1.Reason.dependency:type_name -> warren.v1.DependencyReason
+	16, // 10: warren.v1.Reason.certificate:type_name -> warren.v1.CertificateReason
 	7,  // 11: warren.v1.Reason.disk:type_name -> warren.v1.DiskReason
-	5,  // 12: warren.v1.PlacementReason.refused:type_name -> warren.v1.RefusedNodes
-	1,  // 13: warren.v1.RefusedNodes.filter:type_name -> warren.v1.NodeFilter
-	16, // 14: warren.v1.ImageReason.retry_at:type_name -> google.protobuf.Timestamp
-	16, // 15: warren.v1.NodeReason.down_since:type_name -> google.protobuf.Timestamp
-	16, // 16: warren.v1.NodeReason.waits_until:type_name -> google.protobuf.Timestamp
-	17, // 17: warren.v1.RolloutReason.deadline:type_name -> google.protobuf.Duration
-	2,  // 18: warren.v1.RolloutReason.consequence:type_name -> warren.v1.RolloutConsequence
-	14, // 19: warren.v1.RolloutReason.dependency:type_name -> warren.v1.DependencyReason
-	18, // 20: warren.v1.RolloutReason.requests:type_name -> warren.v1.RequestComparison
-	19, // 21: warren.v1.DependencyReason.condition:type_name -> warren.v1.DependencyCondition
-	22, // [22:22] is the sub-list for method output_type
-	22, // [22:22] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	12, // 12: warren.v1.Reason.hook:type_name -> warren.v1.HookReason
+	5,  // 13: warren.v1.PlacementReason.refused:type_name -> warren.v1.RefusedNodes
+	1,  // 14: warren.v1.RefusedNodes.filter:type_name -> warren.v1.NodeFilter
+	17, // 15: warren.v1.ImageReason.retry_at:type_name -> google.protobuf.Timestamp
+	18, // 16: warren.v1.HookReason.timeout:type_name -> google.protobuf.Duration
+	17, // 17: warren.v1.NodeReason.down_since:type_name -> google.protobuf.Timestamp
+	17, // 18: warren.v1.NodeReason.waits_until:type_name -> google.protobuf.Timestamp
+	18, // 19: warren.v1.RolloutReason.deadline:type_name -> google.protobuf.Duration
+	2,  // 20: warren.v1.RolloutReason.consequence:type_name -> warren.v1.RolloutConsequence
+	15, // 21: warren.v1.RolloutReason.dependency:type_name -> warren.v1.DependencyReason
+	19, // 22: warren.v1.RolloutReason.requests:type_name -> warren.v1.RequestComparison
+	20, // 23: warren.v1.DependencyReason.condition:type_name -> warren.v1.DependencyCondition
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_reason_proto_init() }
@@ -1844,6 +1953,7 @@ func file_warren_v1_reason_proto_init() {
 		(*Reason_Dependency)(nil),
 		(*Reason_Certificate)(nil),
 		(*Reason_Disk)(nil),
+		(*Reason_Hook)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1851,7 +1961,7 @@ func file_warren_v1_reason_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_reason_proto_rawDesc), len(file_warren_v1_reason_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

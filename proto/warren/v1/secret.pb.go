@@ -440,7 +440,10 @@ type SecretUse struct {
 	// tasks always receive the current version.
 	Version uint64 `protobuf:"varint,10,opt,name=version,proto3" json:"version,omitempty"`
 	// A user has chosen the version. The tasks keep it when the secret gets a new one.
-	Pinned        bool `protobuf:"varint,11,opt,name=pinned,proto3" json:"pinned,omitempty"`
+	Pinned bool `protobuf:"varint,11,opt,name=pinned,proto3" json:"pinned,omitempty"`
+	// Only the step of TaskSpec.pre_start with this number (1, 2, 3 …) receives the file. 0: the program
+	// receives it, and all steps that have no file of their own with the same target.
+	Step          uint32 `protobuf:"varint,12,opt,name=step,proto3" json:"step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -550,6 +553,13 @@ func (x *SecretUse) GetPinned() bool {
 		return x.Pinned
 	}
 	return false
+}
+
+func (x *SecretUse) GetStep() uint32 {
+	if x != nil {
+		return x.Step
+	}
+	return 0
 }
 
 // A secret and the services that use it.
@@ -1321,7 +1331,7 @@ const file_warren_v1_secret_proto_rawDesc = "" +
 	"created_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x1d\n" +
 	"\n" +
 	"size_bytes\x18\x03 \x01(\rR\tsizeBytes\x12\x0e\n" +
-	"\x02by\x18\x04 \x01(\tR\x02by\"\xf8\x02\n" +
+	"\x02by\x18\x04 \x01(\tR\x02by\"\x8c\x03\n" +
 	"\tSecretUse\x123\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x15.warren.v1.SecretKindB\b\xbaH\x05\x82\x01\x02\x10\x01R\x04kind\x12\x1d\n" +
 	"\x04name\x18\x02 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18@R\x04name\x12 \n" +
@@ -1334,7 +1344,8 @@ const file_warren_v1_secret_proto_rawDesc = "" +
 	"\x06signal\x18\t \x01(\tB\a\xbaH\x04r\x02\x18\x10R\x06signal\x12\x18\n" +
 	"\aversion\x18\n" +
 	" \x01(\x04R\aversion\x12\x16\n" +
-	"\x06pinned\x18\v \x01(\bR\x06pinned\"y\n" +
+	"\x06pinned\x18\v \x01(\bR\x06pinned\x12\x12\n" +
+	"\x04step\x18\f \x01(\rR\x04step\"y\n" +
 	"\vSecretEntry\x12)\n" +
 	"\x06secret\x18\x01 \x01(\v2\x11.warren.v1.SecretR\x06secret\x12\x1a\n" +
 	"\bservices\x18\x02 \x03(\tR\bservices\x12#\n" +

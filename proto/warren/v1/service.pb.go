@@ -2455,7 +2455,9 @@ type Revision struct {
 	ChosenImage string `protobuf:"bytes,10,opt,name=chosen_image,json=chosenImage,proto3" json:"chosen_image,omitempty"`
 	// The user whose rights the tasks have when they use Docker's API, if this is not written_by: an automatic
 	// update, or another user's restart of the same program, keeps the rights of its author.
-	RightsOf      string `protobuf:"bytes,11,opt,name=rights_of,json=rightsOf,proto3" json:"rights_of,omitempty"`
+	RightsOf string `protobuf:"bytes,11,opt,name=rights_of,json=rightsOf,proto3" json:"rights_of,omitempty"`
+	// Unset if the template has no steps in pre_start, or if none of them has begun.
+	Steps         *StepProgress `protobuf:"bytes,12,opt,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2565,6 +2567,13 @@ func (x *Revision) GetRightsOf() string {
 		return x.RightsOf
 	}
 	return ""
+}
+
+func (x *Revision) GetSteps() *StepProgress {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
 }
 
 // How a rollout ended.
@@ -4883,7 +4892,7 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\n" +
 	"CanaryStep\x12!\n" +
 	"\x06weight\x18\x01 \x01(\rB\t\xbaH\x06*\x04\x18d(\x01R\x06weight\x12=\n" +
-	"\x04hold\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x0e\xbaH\v\xaa\x01\b\"\x04\b\x80\xf5$2\x00R\x04hold\"\x89\x03\n" +
+	"\x04hold\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x0e\xbaH\v\xaa\x01\b\"\x04\b\x80\xf5$2\x00R\x04hold\"\xb8\x03\n" +
 	"\bRevision\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x1d\n" +
 	"\n" +
@@ -4898,7 +4907,8 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x0fimage_platforms\x18\t \x03(\tR\x0eimagePlatforms\x12!\n" +
 	"\fchosen_image\x18\n" +
 	" \x01(\tR\vchosenImage\x12\x1b\n" +
-	"\trights_of\x18\v \x01(\tR\brightsOf\"\xa1\x01\n" +
+	"\trights_of\x18\v \x01(\tR\brightsOf\x12-\n" +
+	"\x05steps\x18\f \x01(\v2\x17.warren.v1.StepProgressR\x05steps\"\xa1\x01\n" +
 	"\x0eRolloutOutcome\x12-\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x17.warren.v1.RolloutStateR\x05state\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12*\n" +
@@ -5218,7 +5228,8 @@ var file_warren_v1_service_proto_goTypes = []any{
 	(*durationpb.Duration)(nil),      // 81: google.protobuf.Duration
 	(*PortSpec)(nil),                 // 82: warren.v1.PortSpec
 	(RequestCheck)(0),                // 83: warren.v1.RequestCheck
-	(TaskState)(0),                   // 84: warren.v1.TaskState
+	(*StepProgress)(nil),             // 84: warren.v1.StepProgress
+	(TaskState)(0),                   // 85: warren.v1.TaskState
 }
 var file_warren_v1_service_proto_depIdxs = []int32{
 	68,  // 0: warren.v1.Service.meta:type_name -> warren.v1.Meta
@@ -5285,75 +5296,76 @@ var file_warren_v1_service_proto_depIdxs = []int32{
 	68,  // 61: warren.v1.Revision.meta:type_name -> warren.v1.Meta
 	78,  // 62: warren.v1.Revision.task:type_name -> warren.v1.TaskSpec
 	30,  // 63: warren.v1.Revision.outcome:type_name -> warren.v1.RolloutOutcome
-	0,   // 64: warren.v1.RolloutOutcome.state:type_name -> warren.v1.RolloutState
-	72,  // 65: warren.v1.RolloutOutcome.at:type_name -> google.protobuf.Timestamp
-	72,  // 66: warren.v1.ServiceProgress.reason_at:type_name -> google.protobuf.Timestamp
-	32,  // 67: warren.v1.ServiceProgress.slots:type_name -> warren.v1.SlotProgress
-	74,  // 68: warren.v1.ServiceProgress.reason_details:type_name -> warren.v1.Reason
-	74,  // 69: warren.v1.ServiceProgress.stuck_reason:type_name -> warren.v1.Reason
-	72,  // 70: warren.v1.ServiceProgress.stuck_at:type_name -> google.protobuf.Timestamp
-	84,  // 71: warren.v1.SlotProgress.state:type_name -> warren.v1.TaskState
-	8,   // 72: warren.v1.ServiceEntry.service:type_name -> warren.v1.Service
-	31,  // 73: warren.v1.ServiceEntry.progress:type_name -> warren.v1.ServiceProgress
-	19,  // 74: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	8,   // 75: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
-	33,  // 76: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
-	33,  // 77: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
-	19,  // 78: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	16,  // 79: warren.v1.UpdateServiceRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	8,   // 80: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
-	42,  // 81: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
-	43,  // 82: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
-	7,   // 83: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
-	8,   // 84: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
-	48,  // 85: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
-	29,  // 86: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
-	8,   // 87: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
-	16,  // 88: warren.v1.ResumeRolloutRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	8,   // 89: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
-	8,   // 90: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
-	8,   // 91: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
-	8,   // 92: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
-	8,   // 93: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
-	8,   // 94: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
-	8,   // 95: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
-	8,   // 96: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
-	31,  // 97: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
-	34,  // 98: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
-	36,  // 99: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
-	38,  // 100: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
-	40,  // 101: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
-	61,  // 102: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
-	63,  // 103: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
-	44,  // 104: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
-	46,  // 105: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
-	49,  // 106: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
-	51,  // 107: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
-	53,  // 108: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
-	55,  // 109: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
-	57,  // 110: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
-	59,  // 111: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
-	65,  // 112: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
-	35,  // 113: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
-	37,  // 114: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
-	39,  // 115: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
-	41,  // 116: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
-	62,  // 117: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
-	64,  // 118: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
-	45,  // 119: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
-	47,  // 120: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
-	50,  // 121: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
-	52,  // 122: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
-	54,  // 123: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
-	56,  // 124: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
-	58,  // 125: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
-	60,  // 126: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
-	66,  // 127: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
-	113, // [113:128] is the sub-list for method output_type
-	98,  // [98:113] is the sub-list for method input_type
-	98,  // [98:98] is the sub-list for extension type_name
-	98,  // [98:98] is the sub-list for extension extendee
-	0,   // [0:98] is the sub-list for field type_name
+	84,  // 64: warren.v1.Revision.steps:type_name -> warren.v1.StepProgress
+	0,   // 65: warren.v1.RolloutOutcome.state:type_name -> warren.v1.RolloutState
+	72,  // 66: warren.v1.RolloutOutcome.at:type_name -> google.protobuf.Timestamp
+	72,  // 67: warren.v1.ServiceProgress.reason_at:type_name -> google.protobuf.Timestamp
+	32,  // 68: warren.v1.ServiceProgress.slots:type_name -> warren.v1.SlotProgress
+	74,  // 69: warren.v1.ServiceProgress.reason_details:type_name -> warren.v1.Reason
+	74,  // 70: warren.v1.ServiceProgress.stuck_reason:type_name -> warren.v1.Reason
+	72,  // 71: warren.v1.ServiceProgress.stuck_at:type_name -> google.protobuf.Timestamp
+	85,  // 72: warren.v1.SlotProgress.state:type_name -> warren.v1.TaskState
+	8,   // 73: warren.v1.ServiceEntry.service:type_name -> warren.v1.Service
+	31,  // 74: warren.v1.ServiceEntry.progress:type_name -> warren.v1.ServiceProgress
+	19,  // 75: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	8,   // 76: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
+	33,  // 77: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
+	33,  // 78: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
+	19,  // 79: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	16,  // 80: warren.v1.UpdateServiceRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	8,   // 81: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
+	42,  // 82: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
+	43,  // 83: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
+	7,   // 84: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
+	8,   // 85: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
+	48,  // 86: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
+	29,  // 87: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
+	8,   // 88: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
+	16,  // 89: warren.v1.ResumeRolloutRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	8,   // 90: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
+	8,   // 91: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
+	8,   // 92: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
+	8,   // 93: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
+	8,   // 94: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
+	8,   // 95: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
+	8,   // 96: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
+	8,   // 97: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
+	31,  // 98: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
+	34,  // 99: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
+	36,  // 100: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
+	38,  // 101: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
+	40,  // 102: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
+	61,  // 103: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
+	63,  // 104: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
+	44,  // 105: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
+	46,  // 106: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
+	49,  // 107: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
+	51,  // 108: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
+	53,  // 109: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
+	55,  // 110: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
+	57,  // 111: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
+	59,  // 112: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
+	65,  // 113: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
+	35,  // 114: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
+	37,  // 115: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
+	39,  // 116: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
+	41,  // 117: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
+	62,  // 118: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
+	64,  // 119: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
+	45,  // 120: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
+	47,  // 121: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
+	50,  // 122: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
+	52,  // 123: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
+	54,  // 124: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
+	56,  // 125: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
+	58,  // 126: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
+	60,  // 127: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
+	66,  // 128: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
+	114, // [114:129] is the sub-list for method output_type
+	99,  // [99:114] is the sub-list for method input_type
+	99,  // [99:99] is the sub-list for extension type_name
+	99,  // [99:99] is the sub-list for extension extendee
+	0,   // [0:99] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_service_proto_init() }

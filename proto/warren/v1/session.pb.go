@@ -1202,7 +1202,9 @@ type Assignment struct {
 	// The stack of the service. Empty if it belongs to none.
 	Stack string `protobuf:"bytes,9,opt,name=stack,proto3" json:"stack,omitempty"`
 	// The task belongs to a job.
-	Job           bool `protobuf:"varint,10,opt,name=job,proto3" json:"job,omitempty"`
+	Job bool `protobuf:"varint,10,opt,name=job,proto3" json:"job,omitempty"`
+	// The same as Revision.steps.
+	Steps         *StepProgress `protobuf:"bytes,11,opt,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1305,6 +1307,13 @@ func (x *Assignment) GetJob() bool {
 		return x.Job
 	}
 	return false
+}
+
+func (x *Assignment) GetSteps() *StepProgress {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
 }
 
 // The services of which the node has output of tasks that do not exist any more. The managers keep
@@ -6714,7 +6723,7 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\x04full\x18\x01 \x01(\bR\x04full\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12+\n" +
 	"\x05tasks\x18\x03 \x03(\v2\x15.warren.v1.AssignmentR\x05tasks\x12\x18\n" +
-	"\aremoved\x18\x04 \x03(\tR\aremoved\"\x97\x05\n" +
+	"\aremoved\x18\x04 \x03(\tR\aremoved\"\xc6\x05\n" +
 	"\n" +
 	"Assignment\x12#\n" +
 	"\x04task\x18\x01 \x01(\v2\x0f.warren.v1.TaskR\x04task\x12'\n" +
@@ -6727,7 +6736,8 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\x04kill\x18\b \x01(\bR\x04kill\x12\x14\n" +
 	"\x05stack\x18\t \x01(\tR\x05stack\x12\x10\n" +
 	"\x03job\x18\n" +
-	" \x01(\bR\x03job\x1aA\n" +
+	" \x01(\bR\x03job\x12-\n" +
+	"\x05steps\x18\v \x01(\v2\x17.warren.v1.StepProgressR\x05steps\x1aA\n" +
 	"\x13SecretVersionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1aM\n" +
@@ -7261,36 +7271,37 @@ var file_warren_v1_session_proto_goTypes = []any{
 	(*TaskStatus)(nil),               // 93: warren.v1.TaskStatus
 	(*Task)(nil),                     // 94: warren.v1.Task
 	(*TaskSpec)(nil),                 // 95: warren.v1.TaskSpec
-	(*timestamppb.Timestamp)(nil),    // 96: google.protobuf.Timestamp
-	(*Reason)(nil),                   // 97: warren.v1.Reason
-	(*Volume)(nil),                   // 98: warren.v1.Volume
-	(*SharedFile)(nil),               // 99: warren.v1.SharedFile
-	(*IngressSettings)(nil),          // 100: warren.v1.IngressSettings
-	(*ExecStart)(nil),                // 101: warren.v1.ExecStart
-	(*AttachStart)(nil),              // 102: warren.v1.AttachStart
-	(*CopyToStart)(nil),              // 103: warren.v1.CopyToStart
-	(*ForwardStart)(nil),             // 104: warren.v1.ForwardStart
-	(*LogSelection)(nil),             // 105: warren.v1.LogSelection
-	(*UpgradeNodeRequest)(nil),       // 106: warren.v1.UpgradeNodeRequest
-	(*NodeUsage)(nil),                // 107: warren.v1.NodeUsage
-	(*NodeDisk)(nil),                 // 108: warren.v1.NodeDisk
-	(*PrunedImages)(nil),             // 109: warren.v1.PrunedImages
-	(*ProgramOutput)(nil),            // 110: warren.v1.ProgramOutput
-	(*CertificateStates)(nil),        // 111: warren.v1.CertificateStates
-	(*UpgradeNodeResponse)(nil),      // 112: warren.v1.UpgradeNodeResponse
-	(*ImageBlob)(nil),                // 113: warren.v1.ImageBlob
-	(BackupConsistency)(0),           // 114: warren.v1.BackupConsistency
-	(*LogLine)(nil),                  // 115: warren.v1.LogLine
-	(*ProgramInput)(nil),             // 116: warren.v1.ProgramInput
-	(SecretsOnNodes)(0),              // 117: warren.v1.SecretsOnNodes
-	(*OverlayPeer)(nil),              // 118: warren.v1.OverlayPeer
-	(*Ping)(nil),                     // 119: warren.v1.Ping
-	(*PublishedPort)(nil),            // 120: warren.v1.PublishedPort
-	(*NetworkAttachment)(nil),        // 121: warren.v1.NetworkAttachment
-	(*PortSpec)(nil),                 // 122: warren.v1.PortSpec
-	(*Route)(nil),                    // 123: warren.v1.Route
-	(*RevisionPorts)(nil),            // 124: warren.v1.RevisionPorts
-	(*TaskPort)(nil),                 // 125: warren.v1.TaskPort
+	(*StepProgress)(nil),             // 96: warren.v1.StepProgress
+	(*timestamppb.Timestamp)(nil),    // 97: google.protobuf.Timestamp
+	(*Reason)(nil),                   // 98: warren.v1.Reason
+	(*Volume)(nil),                   // 99: warren.v1.Volume
+	(*SharedFile)(nil),               // 100: warren.v1.SharedFile
+	(*IngressSettings)(nil),          // 101: warren.v1.IngressSettings
+	(*ExecStart)(nil),                // 102: warren.v1.ExecStart
+	(*AttachStart)(nil),              // 103: warren.v1.AttachStart
+	(*CopyToStart)(nil),              // 104: warren.v1.CopyToStart
+	(*ForwardStart)(nil),             // 105: warren.v1.ForwardStart
+	(*LogSelection)(nil),             // 106: warren.v1.LogSelection
+	(*UpgradeNodeRequest)(nil),       // 107: warren.v1.UpgradeNodeRequest
+	(*NodeUsage)(nil),                // 108: warren.v1.NodeUsage
+	(*NodeDisk)(nil),                 // 109: warren.v1.NodeDisk
+	(*PrunedImages)(nil),             // 110: warren.v1.PrunedImages
+	(*ProgramOutput)(nil),            // 111: warren.v1.ProgramOutput
+	(*CertificateStates)(nil),        // 112: warren.v1.CertificateStates
+	(*UpgradeNodeResponse)(nil),      // 113: warren.v1.UpgradeNodeResponse
+	(*ImageBlob)(nil),                // 114: warren.v1.ImageBlob
+	(BackupConsistency)(0),           // 115: warren.v1.BackupConsistency
+	(*LogLine)(nil),                  // 116: warren.v1.LogLine
+	(*ProgramInput)(nil),             // 117: warren.v1.ProgramInput
+	(SecretsOnNodes)(0),              // 118: warren.v1.SecretsOnNodes
+	(*OverlayPeer)(nil),              // 119: warren.v1.OverlayPeer
+	(*Ping)(nil),                     // 120: warren.v1.Ping
+	(*PublishedPort)(nil),            // 121: warren.v1.PublishedPort
+	(*NetworkAttachment)(nil),        // 122: warren.v1.NetworkAttachment
+	(*PortSpec)(nil),                 // 123: warren.v1.PortSpec
+	(*Route)(nil),                    // 124: warren.v1.Route
+	(*RevisionPorts)(nil),            // 125: warren.v1.RevisionPorts
+	(*TaskPort)(nil),                 // 126: warren.v1.TaskPort
 }
 var file_warren_v1_session_proto_depIdxs = []int32{
 	3,   // 0: warren.v1.AttendRequest.hello:type_name -> warren.v1.Hello
@@ -7331,109 +7342,110 @@ var file_warren_v1_session_proto_depIdxs = []int32{
 	86,  // 35: warren.v1.Assignment.secret_versions:type_name -> warren.v1.Assignment.SecretVersionsEntry
 	87,  // 36: warren.v1.Assignment.volumes:type_name -> warren.v1.Assignment.VolumesEntry
 	88,  // 37: warren.v1.Assignment.service_labels:type_name -> warren.v1.Assignment.ServiceLabelsEntry
-	14,  // 38: warren.v1.KeptOutput.services:type_name -> warren.v1.KeptService
-	96,  // 39: warren.v1.KeptService.removed_at:type_name -> google.protobuf.Timestamp
-	18,  // 40: warren.v1.HeldImages.images:type_name -> warren.v1.HeldImage
-	17,  // 41: warren.v1.HeldImages.missing:type_name -> warren.v1.MissingImage
-	97,  // 42: warren.v1.MissingImage.reason:type_name -> warren.v1.Reason
-	20,  // 43: warren.v1.KeepImages.images:type_name -> warren.v1.KeepImage
-	22,  // 44: warren.v1.LocateImageRequest.start:type_name -> warren.v1.LocateStart
-	23,  // 45: warren.v1.LocateImageRequest.locate:type_name -> warren.v1.LocateBlob
-	24,  // 46: warren.v1.LocateImageRequest.progress:type_name -> warren.v1.BlobProgress
-	26,  // 47: warren.v1.LocateImageRequest.received:type_name -> warren.v1.BlobReceived
-	0,   // 48: warren.v1.LocateBlob.failure:type_name -> warren.v1.BlobFailure
-	25,  // 49: warren.v1.BlobProgress.blobs:type_name -> warren.v1.BlobOffset
-	28,  // 50: warren.v1.LocateImageResponse.source:type_name -> warren.v1.BlobSource
-	98,  // 51: warren.v1.VolumeReport.volumes:type_name -> warren.v1.Volume
-	34,  // 52: warren.v1.SecretValues.values:type_name -> warren.v1.SecretValue
-	99,  // 53: warren.v1.SharedFiles.files:type_name -> warren.v1.SharedFile
-	100, // 54: warren.v1.SharedFiles.settings:type_name -> warren.v1.IngressSettings
-	58,  // 55: warren.v1.OpenStream.logs:type_name -> warren.v1.LogsPurpose
-	53,  // 56: warren.v1.OpenStream.peers:type_name -> warren.v1.PeersPurpose
-	54,  // 57: warren.v1.OpenStream.ping:type_name -> warren.v1.PingPurpose
-	55,  // 58: warren.v1.OpenStream.usage:type_name -> warren.v1.UsagePurpose
-	56,  // 59: warren.v1.OpenStream.disk:type_name -> warren.v1.DiskPurpose
-	57,  // 60: warren.v1.OpenStream.prune:type_name -> warren.v1.PrunePurpose
-	50,  // 61: warren.v1.OpenStream.volume_sizes:type_name -> warren.v1.VolumeSizesPurpose
-	51,  // 62: warren.v1.OpenStream.read_volume:type_name -> warren.v1.ReadVolumePurpose
-	52,  // 63: warren.v1.OpenStream.write_volume:type_name -> warren.v1.WriteVolumePurpose
-	49,  // 64: warren.v1.OpenStream.find_paths:type_name -> warren.v1.FindPathsPurpose
-	44,  // 65: warren.v1.OpenStream.exec:type_name -> warren.v1.ExecPurpose
-	45,  // 66: warren.v1.OpenStream.attach:type_name -> warren.v1.AttachPurpose
-	46,  // 67: warren.v1.OpenStream.read_files:type_name -> warren.v1.ReadFilesPurpose
-	47,  // 68: warren.v1.OpenStream.write_files:type_name -> warren.v1.WriteFilesPurpose
-	48,  // 69: warren.v1.OpenStream.forward:type_name -> warren.v1.ForwardPurpose
-	59,  // 70: warren.v1.OpenStream.certificates:type_name -> warren.v1.CertificatesPurpose
-	60,  // 71: warren.v1.OpenStream.renew_certificate:type_name -> warren.v1.RenewCertificatePurpose
-	61,  // 72: warren.v1.OpenStream.upgrade:type_name -> warren.v1.UpgradePurpose
-	40,  // 73: warren.v1.OpenStream.check_blobs:type_name -> warren.v1.CheckBlobsPurpose
-	41,  // 74: warren.v1.OpenStream.read_blob:type_name -> warren.v1.ReadBlobPurpose
-	42,  // 75: warren.v1.OpenStream.write_blob:type_name -> warren.v1.WriteBlobPurpose
-	43,  // 76: warren.v1.OpenStream.store_manifest:type_name -> warren.v1.StoreManifestPurpose
-	39,  // 77: warren.v1.OpenStream.try_task:type_name -> warren.v1.TryTaskPurpose
-	12,  // 78: warren.v1.TryTaskPurpose.assignment:type_name -> warren.v1.Assignment
-	101, // 79: warren.v1.ExecPurpose.start:type_name -> warren.v1.ExecStart
-	102, // 80: warren.v1.AttachPurpose.start:type_name -> warren.v1.AttachStart
-	103, // 81: warren.v1.WriteFilesPurpose.start:type_name -> warren.v1.CopyToStart
-	104, // 82: warren.v1.ForwardPurpose.start:type_name -> warren.v1.ForwardStart
-	98,  // 83: warren.v1.WriteVolumePurpose.volume:type_name -> warren.v1.Volume
-	92,  // 84: warren.v1.UsagePurpose.interval:type_name -> google.protobuf.Duration
-	105, // 85: warren.v1.LogsPurpose.selection:type_name -> warren.v1.LogSelection
-	106, // 86: warren.v1.UpgradePurpose.request:type_name -> warren.v1.UpgradeNodeRequest
-	73,  // 87: warren.v1.RelayRequest.logs:type_name -> warren.v1.LogBatch
-	76,  // 88: warren.v1.RelayRequest.peers:type_name -> warren.v1.PeerList
-	77,  // 89: warren.v1.RelayRequest.pings:type_name -> warren.v1.PingList
-	107, // 90: warren.v1.RelayRequest.usage:type_name -> warren.v1.NodeUsage
-	108, // 91: warren.v1.RelayRequest.disk:type_name -> warren.v1.NodeDisk
-	109, // 92: warren.v1.RelayRequest.pruned:type_name -> warren.v1.PrunedImages
-	70,  // 93: warren.v1.RelayRequest.volume_sizes:type_name -> warren.v1.VolumeSizes
-	72,  // 94: warren.v1.RelayRequest.volume_data:type_name -> warren.v1.VolumeData
-	69,  // 95: warren.v1.RelayRequest.missing_paths:type_name -> warren.v1.MissingPaths
-	110, // 96: warren.v1.RelayRequest.program:type_name -> warren.v1.ProgramOutput
-	67,  // 97: warren.v1.RelayRequest.files:type_name -> warren.v1.FilesData
-	68,  // 98: warren.v1.RelayRequest.port:type_name -> warren.v1.PortData
-	111, // 99: warren.v1.RelayRequest.certificates:type_name -> warren.v1.CertificateStates
-	112, // 100: warren.v1.RelayRequest.upgrade:type_name -> warren.v1.UpgradeNodeResponse
-	64,  // 101: warren.v1.RelayRequest.blob:type_name -> warren.v1.BlobData
-	65,  // 102: warren.v1.RelayRequest.blobs:type_name -> warren.v1.BlobList
-	66,  // 103: warren.v1.RelayRequest.stored_manifest:type_name -> warren.v1.StoredManifest
-	113, // 104: warren.v1.BlobList.blobs:type_name -> warren.v1.ImageBlob
-	113, // 105: warren.v1.StoredManifest.blobs:type_name -> warren.v1.ImageBlob
-	71,  // 106: warren.v1.VolumeSizes.volumes:type_name -> warren.v1.VolumeSize
-	114, // 107: warren.v1.VolumeData.consistency:type_name -> warren.v1.BackupConsistency
-	115, // 108: warren.v1.LogBatch.lines:type_name -> warren.v1.LogLine
-	116, // 109: warren.v1.RelayResponse.input:type_name -> warren.v1.ProgramInput
-	117, // 110: warren.v1.Directory.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
-	118, // 111: warren.v1.PeerList.peers:type_name -> warren.v1.OverlayPeer
-	119, // 112: warren.v1.PingList.pings:type_name -> warren.v1.Ping
-	92,  // 113: warren.v1.NetworkConfig.key_life:type_name -> google.protobuf.Duration
-	80,  // 114: warren.v1.Peers.peers:type_name -> warren.v1.Peer
-	82,  // 115: warren.v1.Endpoints.services:type_name -> warren.v1.ServiceFront
-	84,  // 116: warren.v1.Endpoints.tasks:type_name -> warren.v1.TaskEndpoint
-	120, // 117: warren.v1.ServiceFront.ports:type_name -> warren.v1.PublishedPort
-	121, // 118: warren.v1.ServiceFront.networks:type_name -> warren.v1.NetworkAttachment
-	83,  // 119: warren.v1.ServiceFront.shares:type_name -> warren.v1.RevisionShare
-	122, // 120: warren.v1.ServiceFront.host_ports:type_name -> warren.v1.PortSpec
-	120, // 121: warren.v1.ServiceFront.address_ports:type_name -> warren.v1.PublishedPort
-	123, // 122: warren.v1.ServiceFront.routes:type_name -> warren.v1.Route
-	124, // 123: warren.v1.ServiceFront.revision_ports:type_name -> warren.v1.RevisionPorts
-	125, // 124: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
-	98,  // 125: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
-	1,   // 126: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
-	63,  // 127: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
-	31,  // 128: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
-	21,  // 129: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
-	36,  // 130: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
-	2,   // 131: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
-	74,  // 132: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
-	32,  // 133: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
-	27,  // 134: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
-	37,  // 135: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
-	131, // [131:136] is the sub-list for method output_type
-	126, // [126:131] is the sub-list for method input_type
-	126, // [126:126] is the sub-list for extension type_name
-	126, // [126:126] is the sub-list for extension extendee
-	0,   // [0:126] is the sub-list for field type_name
+	96,  // 38: warren.v1.Assignment.steps:type_name -> warren.v1.StepProgress
+	14,  // 39: warren.v1.KeptOutput.services:type_name -> warren.v1.KeptService
+	97,  // 40: warren.v1.KeptService.removed_at:type_name -> google.protobuf.Timestamp
+	18,  // 41: warren.v1.HeldImages.images:type_name -> warren.v1.HeldImage
+	17,  // 42: warren.v1.HeldImages.missing:type_name -> warren.v1.MissingImage
+	98,  // 43: warren.v1.MissingImage.reason:type_name -> warren.v1.Reason
+	20,  // 44: warren.v1.KeepImages.images:type_name -> warren.v1.KeepImage
+	22,  // 45: warren.v1.LocateImageRequest.start:type_name -> warren.v1.LocateStart
+	23,  // 46: warren.v1.LocateImageRequest.locate:type_name -> warren.v1.LocateBlob
+	24,  // 47: warren.v1.LocateImageRequest.progress:type_name -> warren.v1.BlobProgress
+	26,  // 48: warren.v1.LocateImageRequest.received:type_name -> warren.v1.BlobReceived
+	0,   // 49: warren.v1.LocateBlob.failure:type_name -> warren.v1.BlobFailure
+	25,  // 50: warren.v1.BlobProgress.blobs:type_name -> warren.v1.BlobOffset
+	28,  // 51: warren.v1.LocateImageResponse.source:type_name -> warren.v1.BlobSource
+	99,  // 52: warren.v1.VolumeReport.volumes:type_name -> warren.v1.Volume
+	34,  // 53: warren.v1.SecretValues.values:type_name -> warren.v1.SecretValue
+	100, // 54: warren.v1.SharedFiles.files:type_name -> warren.v1.SharedFile
+	101, // 55: warren.v1.SharedFiles.settings:type_name -> warren.v1.IngressSettings
+	58,  // 56: warren.v1.OpenStream.logs:type_name -> warren.v1.LogsPurpose
+	53,  // 57: warren.v1.OpenStream.peers:type_name -> warren.v1.PeersPurpose
+	54,  // 58: warren.v1.OpenStream.ping:type_name -> warren.v1.PingPurpose
+	55,  // 59: warren.v1.OpenStream.usage:type_name -> warren.v1.UsagePurpose
+	56,  // 60: warren.v1.OpenStream.disk:type_name -> warren.v1.DiskPurpose
+	57,  // 61: warren.v1.OpenStream.prune:type_name -> warren.v1.PrunePurpose
+	50,  // 62: warren.v1.OpenStream.volume_sizes:type_name -> warren.v1.VolumeSizesPurpose
+	51,  // 63: warren.v1.OpenStream.read_volume:type_name -> warren.v1.ReadVolumePurpose
+	52,  // 64: warren.v1.OpenStream.write_volume:type_name -> warren.v1.WriteVolumePurpose
+	49,  // 65: warren.v1.OpenStream.find_paths:type_name -> warren.v1.FindPathsPurpose
+	44,  // 66: warren.v1.OpenStream.exec:type_name -> warren.v1.ExecPurpose
+	45,  // 67: warren.v1.OpenStream.attach:type_name -> warren.v1.AttachPurpose
+	46,  // 68: warren.v1.OpenStream.read_files:type_name -> warren.v1.ReadFilesPurpose
+	47,  // 69: warren.v1.OpenStream.write_files:type_name -> warren.v1.WriteFilesPurpose
+	48,  // 70: warren.v1.OpenStream.forward:type_name -> warren.v1.ForwardPurpose
+	59,  // 71: warren.v1.OpenStream.certificates:type_name -> warren.v1.CertificatesPurpose
+	60,  // 72: warren.v1.OpenStream.renew_certificate:type_name -> warren.v1.RenewCertificatePurpose
+	61,  // 73: warren.v1.OpenStream.upgrade:type_name -> warren.v1.UpgradePurpose
+	40,  // 74: warren.v1.OpenStream.check_blobs:type_name -> warren.v1.CheckBlobsPurpose
+	41,  // 75: warren.v1.OpenStream.read_blob:type_name -> warren.v1.ReadBlobPurpose
+	42,  // 76: warren.v1.OpenStream.write_blob:type_name -> warren.v1.WriteBlobPurpose
+	43,  // 77: warren.v1.OpenStream.store_manifest:type_name -> warren.v1.StoreManifestPurpose
+	39,  // 78: warren.v1.OpenStream.try_task:type_name -> warren.v1.TryTaskPurpose
+	12,  // 79: warren.v1.TryTaskPurpose.assignment:type_name -> warren.v1.Assignment
+	102, // 80: warren.v1.ExecPurpose.start:type_name -> warren.v1.ExecStart
+	103, // 81: warren.v1.AttachPurpose.start:type_name -> warren.v1.AttachStart
+	104, // 82: warren.v1.WriteFilesPurpose.start:type_name -> warren.v1.CopyToStart
+	105, // 83: warren.v1.ForwardPurpose.start:type_name -> warren.v1.ForwardStart
+	99,  // 84: warren.v1.WriteVolumePurpose.volume:type_name -> warren.v1.Volume
+	92,  // 85: warren.v1.UsagePurpose.interval:type_name -> google.protobuf.Duration
+	106, // 86: warren.v1.LogsPurpose.selection:type_name -> warren.v1.LogSelection
+	107, // 87: warren.v1.UpgradePurpose.request:type_name -> warren.v1.UpgradeNodeRequest
+	73,  // 88: warren.v1.RelayRequest.logs:type_name -> warren.v1.LogBatch
+	76,  // 89: warren.v1.RelayRequest.peers:type_name -> warren.v1.PeerList
+	77,  // 90: warren.v1.RelayRequest.pings:type_name -> warren.v1.PingList
+	108, // 91: warren.v1.RelayRequest.usage:type_name -> warren.v1.NodeUsage
+	109, // 92: warren.v1.RelayRequest.disk:type_name -> warren.v1.NodeDisk
+	110, // 93: warren.v1.RelayRequest.pruned:type_name -> warren.v1.PrunedImages
+	70,  // 94: warren.v1.RelayRequest.volume_sizes:type_name -> warren.v1.VolumeSizes
+	72,  // 95: warren.v1.RelayRequest.volume_data:type_name -> warren.v1.VolumeData
+	69,  // 96: warren.v1.RelayRequest.missing_paths:type_name -> warren.v1.MissingPaths
+	111, // 97: warren.v1.RelayRequest.program:type_name -> warren.v1.ProgramOutput
+	67,  // 98: warren.v1.RelayRequest.files:type_name -> warren.v1.FilesData
+	68,  // 99: warren.v1.RelayRequest.port:type_name -> warren.v1.PortData
+	112, // 100: warren.v1.RelayRequest.certificates:type_name -> warren.v1.CertificateStates
+	113, // 101: warren.v1.RelayRequest.upgrade:type_name -> warren.v1.UpgradeNodeResponse
+	64,  // 102: warren.v1.RelayRequest.blob:type_name -> warren.v1.BlobData
+	65,  // 103: warren.v1.RelayRequest.blobs:type_name -> warren.v1.BlobList
+	66,  // 104: warren.v1.RelayRequest.stored_manifest:type_name -> warren.v1.StoredManifest
+	114, // 105: warren.v1.BlobList.blobs:type_name -> warren.v1.ImageBlob
+	114, // 106: warren.v1.StoredManifest.blobs:type_name -> warren.v1.ImageBlob
+	71,  // 107: warren.v1.VolumeSizes.volumes:type_name -> warren.v1.VolumeSize
+	115, // 108: warren.v1.VolumeData.consistency:type_name -> warren.v1.BackupConsistency
+	116, // 109: warren.v1.LogBatch.lines:type_name -> warren.v1.LogLine
+	117, // 110: warren.v1.RelayResponse.input:type_name -> warren.v1.ProgramInput
+	118, // 111: warren.v1.Directory.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
+	119, // 112: warren.v1.PeerList.peers:type_name -> warren.v1.OverlayPeer
+	120, // 113: warren.v1.PingList.pings:type_name -> warren.v1.Ping
+	92,  // 114: warren.v1.NetworkConfig.key_life:type_name -> google.protobuf.Duration
+	80,  // 115: warren.v1.Peers.peers:type_name -> warren.v1.Peer
+	82,  // 116: warren.v1.Endpoints.services:type_name -> warren.v1.ServiceFront
+	84,  // 117: warren.v1.Endpoints.tasks:type_name -> warren.v1.TaskEndpoint
+	121, // 118: warren.v1.ServiceFront.ports:type_name -> warren.v1.PublishedPort
+	122, // 119: warren.v1.ServiceFront.networks:type_name -> warren.v1.NetworkAttachment
+	83,  // 120: warren.v1.ServiceFront.shares:type_name -> warren.v1.RevisionShare
+	123, // 121: warren.v1.ServiceFront.host_ports:type_name -> warren.v1.PortSpec
+	121, // 122: warren.v1.ServiceFront.address_ports:type_name -> warren.v1.PublishedPort
+	124, // 123: warren.v1.ServiceFront.routes:type_name -> warren.v1.Route
+	125, // 124: warren.v1.ServiceFront.revision_ports:type_name -> warren.v1.RevisionPorts
+	126, // 125: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
+	99,  // 126: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
+	1,   // 127: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
+	63,  // 128: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
+	31,  // 129: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
+	21,  // 130: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
+	36,  // 131: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
+	2,   // 132: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
+	74,  // 133: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
+	32,  // 134: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
+	27,  // 135: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
+	37,  // 136: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
+	132, // [132:137] is the sub-list for method output_type
+	127, // [127:132] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_session_proto_init() }

@@ -183,6 +183,8 @@ const (
 	IncidentKind_INCIDENT_KIND_REJECTED IncidentKind = 4
 	// The kernel killed a process of the task because of a lack of memory, but not the program itself.
 	IncidentKind_INCIDENT_KIND_CHILD_KILLED IncidentKind = 5
+	// A command of TaskSpec.pre_stop has failed. The program was stopped all the same.
+	IncidentKind_INCIDENT_KIND_PRE_STOP_FAILED IncidentKind = 6
 )
 
 // Enum value maps for IncidentKind.
@@ -194,14 +196,16 @@ var (
 		3: "INCIDENT_KIND_HEALTHY",
 		4: "INCIDENT_KIND_REJECTED",
 		5: "INCIDENT_KIND_CHILD_KILLED",
+		6: "INCIDENT_KIND_PRE_STOP_FAILED",
 	}
 	IncidentKind_value = map[string]int32{
-		"INCIDENT_KIND_UNSPECIFIED":  0,
-		"INCIDENT_KIND_EXIT":         1,
-		"INCIDENT_KIND_UNHEALTHY":    2,
-		"INCIDENT_KIND_HEALTHY":      3,
-		"INCIDENT_KIND_REJECTED":     4,
-		"INCIDENT_KIND_CHILD_KILLED": 5,
+		"INCIDENT_KIND_UNSPECIFIED":     0,
+		"INCIDENT_KIND_EXIT":            1,
+		"INCIDENT_KIND_UNHEALTHY":       2,
+		"INCIDENT_KIND_HEALTHY":         3,
+		"INCIDENT_KIND_REJECTED":        4,
+		"INCIDENT_KIND_CHILD_KILLED":    5,
+		"INCIDENT_KIND_PRE_STOP_FAILED": 6,
 	}
 )
 
@@ -421,7 +425,11 @@ type TaskStatus struct {
 	// such tasks receive connections over IPv6.
 	AcceptsIpv6 bool `protobuf:"varint,20,opt,name=accepts_ipv6,json=acceptsIpv6,proto3" json:"accepts_ipv6,omitempty"`
 	// The task is held, and the node has everything that it needs to start the program.
-	Prepared      bool `protobuf:"varint,21,opt,name=prepared,proto3" json:"prepared,omitempty"`
+	Prepared bool `protobuf:"varint,21,opt,name=prepared,proto3" json:"prepared,omitempty"`
+	// How many steps of TaskSpec.pre_start have succeeded, in this task or for its whole revision.
+	StepsDone uint32 `protobuf:"varint,22,opt,name=steps_done,json=stepsDone,proto3" json:"steps_done,omitempty"`
+	// The digests of the images of those steps that have their own image, by the image's name.
+	StepDigests   map[string]string `protobuf:"bytes,23,rep,name=step_digests,json=stepDigests,proto3" json:"step_digests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -603,6 +611,20 @@ func (x *TaskStatus) GetPrepared() bool {
 	return false
 }
 
+func (x *TaskStatus) GetStepsDone() uint32 {
+	if x != nil {
+		return x.StepsDone
+	}
+	return 0
+}
+
+func (x *TaskStatus) GetStepDigests() map[string]string {
+	if x != nil {
+		return x.StepDigests
+	}
+	return nil
+}
+
 // Something that happened to a task on its node.
 type Incident struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -691,6 +713,88 @@ func (x *Incident) GetReason() *Reason {
 	return nil
 }
 
+// How far the steps of TaskSpec.pre_start have come for a revision.
+type StepProgress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// How many steps have succeeded in at least one task. Of these, only steps with per_replica run again.
+	Done uint32 `protobuf:"varint,1,opt,name=done,proto3" json:"done,omitempty"`
+	// The id of the task that runs the next step without per_replica. The other tasks wait for it.
+	Runner string `protobuf:"bytes,2,opt,name=runner,proto3" json:"runner,omitempty"`
+	// When such a step last failed. The tasks that existed at this time fail with it.
+	FailedAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=failed_at,json=failedAt,proto3" json:"failed_at,omitempty"`
+	// Why the step failed.
+	Failure *Reason `protobuf:"bytes,4,opt,name=failure,proto3" json:"failure,omitempty"`
+	// The same as in TaskStatus. All tasks of the revision use these images.
+	Digests       map[string]string `protobuf:"bytes,5,rep,name=digests,proto3" json:"digests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepProgress) Reset() {
+	*x = StepProgress{}
+	mi := &file_warren_v1_task_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepProgress) ProtoMessage() {}
+
+func (x *StepProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_task_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepProgress.ProtoReflect.Descriptor instead.
+func (*StepProgress) Descriptor() ([]byte, []int) {
+	return file_warren_v1_task_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *StepProgress) GetDone() uint32 {
+	if x != nil {
+		return x.Done
+	}
+	return 0
+}
+
+func (x *StepProgress) GetRunner() string {
+	if x != nil {
+		return x.Runner
+	}
+	return ""
+}
+
+func (x *StepProgress) GetFailedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FailedAt
+	}
+	return nil
+}
+
+func (x *StepProgress) GetFailure() *Reason {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+func (x *StepProgress) GetDigests() map[string]string {
+	if x != nil {
+		return x.Digests
+	}
+	return nil
+}
+
 // How a program ended.
 type TaskExit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -707,7 +811,7 @@ type TaskExit struct {
 
 func (x *TaskExit) Reset() {
 	*x = TaskExit{}
-	mi := &file_warren_v1_task_proto_msgTypes[3]
+	mi := &file_warren_v1_task_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -719,7 +823,7 @@ func (x *TaskExit) String() string {
 func (*TaskExit) ProtoMessage() {}
 
 func (x *TaskExit) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_task_proto_msgTypes[3]
+	mi := &file_warren_v1_task_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -732,7 +836,7 @@ func (x *TaskExit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskExit.ProtoReflect.Descriptor instead.
 func (*TaskExit) Descriptor() ([]byte, []int) {
-	return file_warren_v1_task_proto_rawDescGZIP(), []int{3}
+	return file_warren_v1_task_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *TaskExit) GetCode() uint32 {
@@ -781,7 +885,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_warren_v1_task_proto_msgTypes[4]
+	mi := &file_warren_v1_task_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -793,7 +897,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_task_proto_msgTypes[4]
+	mi := &file_warren_v1_task_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -806,7 +910,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_task_proto_rawDescGZIP(), []int{4}
+	return file_warren_v1_task_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListTasksRequest) GetService() string {
@@ -855,7 +959,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_warren_v1_task_proto_msgTypes[5]
+	mi := &file_warren_v1_task_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -867,7 +971,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_task_proto_msgTypes[5]
+	mi := &file_warren_v1_task_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -880,7 +984,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_task_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_task_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListTasksResponse) GetTasks() []*TaskEntry {
@@ -915,7 +1019,7 @@ type TaskEntry struct {
 
 func (x *TaskEntry) Reset() {
 	*x = TaskEntry{}
-	mi := &file_warren_v1_task_proto_msgTypes[6]
+	mi := &file_warren_v1_task_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +1031,7 @@ func (x *TaskEntry) String() string {
 func (*TaskEntry) ProtoMessage() {}
 
 func (x *TaskEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_task_proto_msgTypes[6]
+	mi := &file_warren_v1_task_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +1044,7 @@ func (x *TaskEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskEntry.ProtoReflect.Descriptor instead.
 func (*TaskEntry) Descriptor() ([]byte, []int) {
-	return file_warren_v1_task_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_task_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TaskEntry) GetTask() *Task {
@@ -990,7 +1094,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_warren_v1_task_proto_msgTypes[7]
+	mi := &file_warren_v1_task_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +1106,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_task_proto_msgTypes[7]
+	mi := &file_warren_v1_task_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +1119,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_task_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_task_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetTaskRequest) GetRef() string {
@@ -1035,7 +1139,7 @@ type GetTaskResponse struct {
 
 func (x *GetTaskResponse) Reset() {
 	*x = GetTaskResponse{}
-	mi := &file_warren_v1_task_proto_msgTypes[8]
+	mi := &file_warren_v1_task_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1047,7 +1151,7 @@ func (x *GetTaskResponse) String() string {
 func (*GetTaskResponse) ProtoMessage() {}
 
 func (x *GetTaskResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_task_proto_msgTypes[8]
+	mi := &file_warren_v1_task_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1060,7 +1164,7 @@ func (x *GetTaskResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskResponse.ProtoReflect.Descriptor instead.
 func (*GetTaskResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_task_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_task_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetTaskResponse) GetEntry() *TaskEntry {
@@ -1095,7 +1199,7 @@ const file_warren_v1_task_proto_rawDesc = "" +
 	"\tdisplaced\x18\t \x01(\bR\tdisplaced\x12\x14\n" +
 	"\x05trace\x18\n" +
 	" \x01(\tR\x05trace\x12\x12\n" +
-	"\x04held\x18\v \x01(\bR\x04held\"\x98\x06\n" +
+	"\x04held\x18\v \x01(\bR\x04held\"\xda\a\n" +
 	"\n" +
 	"TaskStatus\x12*\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x14.warren.v1.TaskStateR\x05state\x12\x18\n" +
@@ -1120,7 +1224,13 @@ const file_warren_v1_task_proto_rawDesc = "" +
 	"\adeleted\x18\x12 \x01(\bR\adeleted\x12\x1b\n" +
 	"\tlog_error\x18\x13 \x01(\tR\blogError\x12!\n" +
 	"\faccepts_ipv6\x18\x14 \x01(\bR\vacceptsIpv6\x12\x1a\n" +
-	"\bprepared\x18\x15 \x01(\bR\bprepared\"\xfd\x01\n" +
+	"\bprepared\x18\x15 \x01(\bR\bprepared\x12\x1d\n" +
+	"\n" +
+	"steps_done\x18\x16 \x01(\rR\tstepsDone\x12a\n" +
+	"\fstep_digests\x18\x17 \x03(\v2&.warren.v1.TaskStatus.StepDigestsEntryB\x16\xbaH\x13\x9a\x01\x10\x10 \"\x05r\x03\x18\x80\b*\x05r\x03\x18\x80\x02R\vstepDigests\x1a>\n" +
+	"\x10StepDigestsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfd\x01\n" +
 	"\bIncident\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12+\n" +
@@ -1128,7 +1238,16 @@ const file_warren_v1_task_proto_rawDesc = "" +
 	"\amessage\x18\x04 \x01(\tR\amessage\x129\n" +
 	"\n" +
 	"started_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\x12)\n" +
-	"\x06reason\x18\x06 \x01(\v2\x11.warren.v1.ReasonR\x06reason\"\x8a\x01\n" +
+	"\x06reason\x18\x06 \x01(\v2\x11.warren.v1.ReasonR\x06reason\"\x9c\x02\n" +
+	"\fStepProgress\x12\x12\n" +
+	"\x04done\x18\x01 \x01(\rR\x04done\x12\x16\n" +
+	"\x06runner\x18\x02 \x01(\tR\x06runner\x127\n" +
+	"\tfailed_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bfailedAt\x12+\n" +
+	"\afailure\x18\x04 \x01(\v2\x11.warren.v1.ReasonR\afailure\x12>\n" +
+	"\adigests\x18\x05 \x03(\v2$.warren.v1.StepProgress.DigestsEntryR\adigests\x1a:\n" +
+	"\fDigestsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8a\x01\n" +
 	"\bTaskExit\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x1d\n" +
 	"\n" +
@@ -1176,14 +1295,15 @@ const file_warren_v1_task_proto_rawDesc = "" +
 	"\x13TASK_STATE_SHUTDOWN\x10\t\x12\x17\n" +
 	"\x13TASK_STATE_REJECTED\x10\n" +
 	"\x12\x13\n" +
-	"\x0fTASK_STATE_LOST\x10\v*\xb9\x01\n" +
+	"\x0fTASK_STATE_LOST\x10\v*\xdc\x01\n" +
 	"\fIncidentKind\x12\x1d\n" +
 	"\x19INCIDENT_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12INCIDENT_KIND_EXIT\x10\x01\x12\x1b\n" +
 	"\x17INCIDENT_KIND_UNHEALTHY\x10\x02\x12\x19\n" +
 	"\x15INCIDENT_KIND_HEALTHY\x10\x03\x12\x1a\n" +
 	"\x16INCIDENT_KIND_REJECTED\x10\x04\x12\x1e\n" +
-	"\x1aINCIDENT_KIND_CHILD_KILLED\x10\x052\xb5\x01\n" +
+	"\x1aINCIDENT_KIND_CHILD_KILLED\x10\x05\x12!\n" +
+	"\x1dINCIDENT_KIND_PRE_STOP_FAILED\x10\x062\xb5\x01\n" +
 	"\vTaskService\x12U\n" +
 	"\tListTasks\x12\x1b.warren.v1.ListTasksRequest\x1a\x1c.warren.v1.ListTasksResponse\"\rʥ\x19\x06\n" +
 	"\x04\x01\x02\x03\a\x90\x02\x01\x12O\n" +
@@ -1203,7 +1323,7 @@ func file_warren_v1_task_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_task_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_warren_v1_task_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_warren_v1_task_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_warren_v1_task_proto_goTypes = []any{
 	(DesiredState)(0),             // 0: warren.v1.DesiredState
 	(TaskState)(0),                // 1: warren.v1.TaskState
@@ -1211,49 +1331,56 @@ var file_warren_v1_task_proto_goTypes = []any{
 	(*Task)(nil),                  // 3: warren.v1.Task
 	(*TaskStatus)(nil),            // 4: warren.v1.TaskStatus
 	(*Incident)(nil),              // 5: warren.v1.Incident
-	(*TaskExit)(nil),              // 6: warren.v1.TaskExit
-	(*ListTasksRequest)(nil),      // 7: warren.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),     // 8: warren.v1.ListTasksResponse
-	(*TaskEntry)(nil),             // 9: warren.v1.TaskEntry
-	(*GetTaskRequest)(nil),        // 10: warren.v1.GetTaskRequest
-	(*GetTaskResponse)(nil),       // 11: warren.v1.GetTaskResponse
-	(*Meta)(nil),                  // 12: warren.v1.Meta
-	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
-	(*TaskHealth)(nil),            // 14: warren.v1.TaskHealth
-	(*Reason)(nil),                // 15: warren.v1.Reason
-	(*TaskPort)(nil),              // 16: warren.v1.TaskPort
-	(*TaskSpec)(nil),              // 17: warren.v1.TaskSpec
+	(*StepProgress)(nil),          // 6: warren.v1.StepProgress
+	(*TaskExit)(nil),              // 7: warren.v1.TaskExit
+	(*ListTasksRequest)(nil),      // 8: warren.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),     // 9: warren.v1.ListTasksResponse
+	(*TaskEntry)(nil),             // 10: warren.v1.TaskEntry
+	(*GetTaskRequest)(nil),        // 11: warren.v1.GetTaskRequest
+	(*GetTaskResponse)(nil),       // 12: warren.v1.GetTaskResponse
+	nil,                           // 13: warren.v1.TaskStatus.StepDigestsEntry
+	nil,                           // 14: warren.v1.StepProgress.DigestsEntry
+	(*Meta)(nil),                  // 15: warren.v1.Meta
+	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
+	(*TaskHealth)(nil),            // 17: warren.v1.TaskHealth
+	(*Reason)(nil),                // 18: warren.v1.Reason
+	(*TaskPort)(nil),              // 19: warren.v1.TaskPort
+	(*TaskSpec)(nil),              // 20: warren.v1.TaskSpec
 }
 var file_warren_v1_task_proto_depIdxs = []int32{
-	12, // 0: warren.v1.Task.meta:type_name -> warren.v1.Meta
+	15, // 0: warren.v1.Task.meta:type_name -> warren.v1.Meta
 	0,  // 1: warren.v1.Task.desired:type_name -> warren.v1.DesiredState
 	4,  // 2: warren.v1.Task.status:type_name -> warren.v1.TaskStatus
 	1,  // 3: warren.v1.TaskStatus.state:type_name -> warren.v1.TaskState
-	13, // 4: warren.v1.TaskStatus.since:type_name -> google.protobuf.Timestamp
-	6,  // 5: warren.v1.TaskStatus.exit:type_name -> warren.v1.TaskExit
-	13, // 6: warren.v1.TaskStatus.started_at:type_name -> google.protobuf.Timestamp
-	14, // 7: warren.v1.TaskStatus.health:type_name -> warren.v1.TaskHealth
+	16, // 4: warren.v1.TaskStatus.since:type_name -> google.protobuf.Timestamp
+	7,  // 5: warren.v1.TaskStatus.exit:type_name -> warren.v1.TaskExit
+	16, // 6: warren.v1.TaskStatus.started_at:type_name -> google.protobuf.Timestamp
+	17, // 7: warren.v1.TaskStatus.health:type_name -> warren.v1.TaskHealth
 	5,  // 8: warren.v1.TaskStatus.incidents:type_name -> warren.v1.Incident
-	15, // 9: warren.v1.TaskStatus.reason:type_name -> warren.v1.Reason
-	16, // 10: warren.v1.TaskStatus.closed_ports:type_name -> warren.v1.TaskPort
-	13, // 11: warren.v1.Incident.at:type_name -> google.protobuf.Timestamp
-	2,  // 12: warren.v1.Incident.kind:type_name -> warren.v1.IncidentKind
-	13, // 13: warren.v1.Incident.started_at:type_name -> google.protobuf.Timestamp
-	15, // 14: warren.v1.Incident.reason:type_name -> warren.v1.Reason
-	13, // 15: warren.v1.TaskExit.at:type_name -> google.protobuf.Timestamp
-	9,  // 16: warren.v1.ListTasksResponse.tasks:type_name -> warren.v1.TaskEntry
-	3,  // 17: warren.v1.TaskEntry.task:type_name -> warren.v1.Task
-	9,  // 18: warren.v1.GetTaskResponse.entry:type_name -> warren.v1.TaskEntry
-	17, // 19: warren.v1.GetTaskResponse.spec:type_name -> warren.v1.TaskSpec
-	7,  // 20: warren.v1.TaskService.ListTasks:input_type -> warren.v1.ListTasksRequest
-	10, // 21: warren.v1.TaskService.GetTask:input_type -> warren.v1.GetTaskRequest
-	8,  // 22: warren.v1.TaskService.ListTasks:output_type -> warren.v1.ListTasksResponse
-	11, // 23: warren.v1.TaskService.GetTask:output_type -> warren.v1.GetTaskResponse
-	22, // [22:24] is the sub-list for method output_type
-	20, // [20:22] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	18, // 9: warren.v1.TaskStatus.reason:type_name -> warren.v1.Reason
+	19, // 10: warren.v1.TaskStatus.closed_ports:type_name -> warren.v1.TaskPort
+	13, // 11: warren.v1.TaskStatus.step_digests:type_name -> warren.v1.TaskStatus.StepDigestsEntry
+	16, // 12: warren.v1.Incident.at:type_name -> google.protobuf.Timestamp
+	2,  // 13: warren.v1.Incident.kind:type_name -> warren.v1.IncidentKind
+	16, // 14: warren.v1.Incident.started_at:type_name -> google.protobuf.Timestamp
+	18, // 15: warren.v1.Incident.reason:type_name -> warren.v1.Reason
+	16, // 16: warren.v1.StepProgress.failed_at:type_name -> google.protobuf.Timestamp
+	18, // 17: warren.v1.StepProgress.failure:type_name -> warren.v1.Reason
+	14, // 18: warren.v1.StepProgress.digests:type_name -> warren.v1.StepProgress.DigestsEntry
+	16, // 19: warren.v1.TaskExit.at:type_name -> google.protobuf.Timestamp
+	10, // 20: warren.v1.ListTasksResponse.tasks:type_name -> warren.v1.TaskEntry
+	3,  // 21: warren.v1.TaskEntry.task:type_name -> warren.v1.Task
+	10, // 22: warren.v1.GetTaskResponse.entry:type_name -> warren.v1.TaskEntry
+	20, // 23: warren.v1.GetTaskResponse.spec:type_name -> warren.v1.TaskSpec
+	8,  // 24: warren.v1.TaskService.ListTasks:input_type -> warren.v1.ListTasksRequest
+	11, // 25: warren.v1.TaskService.GetTask:input_type -> warren.v1.GetTaskRequest
+	9,  // 26: warren.v1.TaskService.ListTasks:output_type -> warren.v1.ListTasksResponse
+	12, // 27: warren.v1.TaskService.GetTask:output_type -> warren.v1.GetTaskResponse
+	26, // [26:28] is the sub-list for method output_type
+	24, // [24:26] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_task_proto_init() }
@@ -1273,7 +1400,7 @@ func file_warren_v1_task_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_task_proto_rawDesc), len(file_warren_v1_task_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   9,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

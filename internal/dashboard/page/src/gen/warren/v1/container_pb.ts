@@ -20,7 +20,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/container.proto.
  */
 export const file_warren_v1_container: GenFile = /*@__PURE__*/
-  fileDesc("Chl3YXJyZW4vdjEvY29udGFpbmVyLnByb3RvEgl3YXJyZW4udjEi8wIKCFRhc2tTcGVjEisKCWNvbnRhaW5lchgBIAEoCzIYLndhcnJlbi52MS5Db250YWluZXJTcGVjEiQKBmxpbWl0cxgCIAEoCzIULndhcnJlbi52MS5SZXNvdXJjZXMSKgoMcmVzZXJ2YXRpb25zGAMgASgLMhQud2FycmVuLnYxLlJlc291cmNlcxIpCgdyZXN0YXJ0GAQgASgLMhgud2FycmVuLnYxLlJlc3RhcnRQb2xpY3kSJwoHbmV0d29yaxgFIAEoDjIWLndhcnJlbi52MS5OZXR3b3JrTW9kZRIiCgNsb2cYBiABKAsyFS53YXJyZW4udjEuTG9nT3B0aW9ucxINCgVmb3JjZRgHIAEoBBInCgpob3N0X3BvcnRzGAggAygLMhMud2FycmVuLnYxLlBvcnRTcGVjEiYKBmhlYWx0aBgJIAEoCzIWLndhcnJlbi52MS5IZWFsdGhDaGVjaxIQCghhdHRhY2hlZBgKIAEoCCKlAQoIUG9ydFNwZWMSDAoEbmFtZRgBIAEoCRIlCghwcm90b2NvbBgCIAEoDjITLndhcnJlbi52MS5Qcm90b2NvbBIOCgZ0YXJnZXQYAyABKA0SEQoJcHVibGlzaGVkGAQgASgNEg8KB2FkZHJlc3MYBSABKAkSMAoOY2xpZW50X2FkZHJlc3MYBiABKA4yGC53YXJyZW4udjEuQ2xpZW50QWRkcmVzcyKwBwoNQ29udGFpbmVyU3BlYxINCgVpbWFnZRgBIAEoCRIPCgdjb21tYW5kGAIgAygJEgwKBGFyZ3MYAyADKAkSCwoDZW52GAQgAygJEg8KB3dvcmtkaXIYBSABKAkSDAoEdXNlchgGIAEoCRIOCgZncm91cHMYByADKAkSEAoIaG9zdG5hbWUYCCABKAkSIAoGbW91bnRzGAkgAygLMhAud2FycmVuLnYxLk1vdW50EjQKBmxhYmVscxgKIAMoCzIkLndhcnJlbi52MS5Db250YWluZXJTcGVjLkxhYmVsc0VudHJ5EhEKCXJlYWRfb25seRgLIAEoCBIPCgdjYXBfYWRkGAwgAygJEhAKCGNhcF9kcm9wGA0gAygJEiIKB3VsaW1pdHMYDiADKAsyES53YXJyZW4udjEuVWxpbWl0EjYKB3N5c2N0bHMYDyADKAsyJS53YXJyZW4udjEuQ29udGFpbmVyU3BlYy5TeXNjdGxzRW50cnkSEwoLc3RvcF9zaWduYWwYECABKAkSNAoRc3RvcF9ncmFjZV9wZXJpb2QYESABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SDAoEaW5pdBgSIAEoCBIZChFub19uZXdfcHJpdmlsZWdlcxgTIAEoCBIqCgdzZWNjb21wGBQgASgOMhkud2FycmVuLnYxLlNlY2NvbXBQcm9maWxlEgsKA3R0eRgVIAEoCBIvCgxkcmFpbl9wZXJpb2QYFiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SJQoHc2VjcmV0cxgXIAMoCzIULndhcnJlbi52MS5TZWNyZXRVc2USIwoFaG9zdHMYGCADKAsyFC53YXJyZW4udjEuSG9zdEVudHJ5EiEKA2RucxgZIAEoCzIULndhcnJlbi52MS5EbnNDb25maWcSFgoOc2htX3NpemVfYnl0ZXMYGiABKAMSIgoHZGV2aWNlcxgbIAMoCzIRLndhcnJlbi52MS5EZXZpY2USEgoKcHJpdmlsZWdlZBgcIAEoCBINCgVzdGRpbhgdIAEoCBIuCg1kb2NrZXJfc29ja2V0GB4gASgOMhcud2FycmVuLnYxLkRvY2tlclNvY2tldBotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBGi4KDFN5c2N0bHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIioKCUhvc3RFbnRyeRIMCgRuYW1lGAEgASgJEg8KB2FkZHJlc3MYAiABKAkiPQoJRG5zQ29uZmlnEg8KB3NlcnZlcnMYASADKAkSDgoGc2VhcmNoGAIgAygJEg8KB29wdGlvbnMYAyADKAkiPQoGRGV2aWNlEg4KBnNvdXJjZRgBIAEoCRIOCgZ0YXJnZXQYAiABKAkSEwoLcGVybWlzc2lvbnMYAyABKAkiywEKBU1vdW50EiIKBHR5cGUYASABKA4yFC53YXJyZW4udjEuTW91bnRUeXBlEg4KBnNvdXJjZRgCIAEoCRIOCgZ0YXJnZXQYAyABKAkSEQoJcmVhZF9vbmx5GAQgASgIEhgKEHRtcGZzX3NpemVfYnl0ZXMYBSABKAMSEgoKdG1wZnNfbW9kZRgGIAEoDRImCgZ2b2x1bWUYByABKAsyFi53YXJyZW4udjEuVm9sdW1lTW91bnQSFQoNdG1wZnNfb3B0aW9ucxgIIAMoCSKIAgoLVm9sdW1lTW91bnQSDwoHbm9fY29weRgBIAEoCBIPCgdzdWJwYXRoGAIgASgJEg4KBmRyaXZlchgDIAEoCRI0CgdvcHRpb25zGAQgAygLMiMud2FycmVuLnYxLlZvbHVtZU1vdW50Lk9wdGlvbnNFbnRyeRIyCgZsYWJlbHMYBSADKAsyIi53YXJyZW4udjEuVm9sdW1lTW91bnQuTGFiZWxzRW50cnkaLgoMT3B0aW9uc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoCToCOAEaLQoLTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASIyCgZVbGltaXQSDAoEbmFtZRgBIAEoCRIMCgRzb2Z0GAIgASgDEgwKBGhhcmQYAyABKAMi7gEKDVJlc3RhcnRQb2xpY3kSLgoJY29uZGl0aW9uGAEgASgOMhsud2FycmVuLnYxLlJlc3RhcnRDb25kaXRpb24SKAoFZGVsYXkYAiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SLAoJbWF4X2RlbGF5GAMgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEhkKDG1heF9hdHRlbXB0cxgEIAEoDUgAiAEBEikKBndpbmRvdxgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbkIPCg1fbWF4X2F0dGVtcHRzIt4BCgpMb2dPcHRpb25zEhYKDm1heF9zaXplX2J5dGVzGAEgASgDEhEKCW1heF9maWxlcxgCIAEoDRIkCgZkcml2ZXIYAyABKA4yFC53YXJyZW4udjEuTG9nRHJpdmVyEhoKEnNlcnZpY2Vfc2l6ZV9ieXRlcxgEIAEoAxIzCgdvcHRpb25zGAUgAygLMiIud2FycmVuLnYxLkxvZ09wdGlvbnMuT3B0aW9uc0VudHJ5Gi4KDE9wdGlvbnNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBKmEKDUNsaWVudEFkZHJlc3MSHgoaQ0xJRU5UX0FERFJFU1NfVU5TUEVDSUZJRUQQABIXChNDTElFTlRfQUREUkVTU19SRUFMEAESFwoTQ0xJRU5UX0FERFJFU1NfTk9ERRACKnYKDERvY2tlclNvY2tldBIdChlET0NLRVJfU09DS0VUX1VOU1BFQ0lGSUVEEAASFgoSRE9DS0VSX1NPQ0tFVF9SRUFEEAESFwoTRE9DS0VSX1NPQ0tFVF9XUklURRACEhYKEkRPQ0tFUl9TT0NLRVRfTk9ERRADKlEKDlNlY2NvbXBQcm9maWxlEh8KG1NFQ0NPTVBfUFJPRklMRV9VTlNQRUNJRklFRBAAEh4KGlNFQ0NPTVBfUFJPRklMRV9VTkNPTkZJTkVEEAEqaQoJTW91bnRUeXBlEhoKFk1PVU5UX1RZUEVfVU5TUEVDSUZJRUQQABITCg9NT1VOVF9UWVBFX0JJTkQQARIUChBNT1VOVF9UWVBFX1RNUEZTEAISFQoRTU9VTlRfVFlQRV9WT0xVTUUQAypzCgtOZXR3b3JrTW9kZRIcChhORVRXT1JLX01PREVfVU5TUEVDSUZJRUQQABIVChFORVRXT1JLX01PREVfTk9ORRABEhUKEU5FVFdPUktfTU9ERV9IT1NUEAISGAoUTkVUV09SS19NT0RFX09WRVJMQVkQAyqOAQoQUmVzdGFydENvbmRpdGlvbhIhCh1SRVNUQVJUX0NPTkRJVElPTl9VTlNQRUNJRklFRBAAEhkKFVJFU1RBUlRfQ09ORElUSU9OX0FOWRABEiAKHFJFU1RBUlRfQ09ORElUSU9OX09OX0ZBSUxVUkUQAhIaChZSRVNUQVJUX0NPTkRJVElPTl9OT05FEAMq7wEKCUxvZ0RyaXZlchIaChZMT0dfRFJJVkVSX1VOU1BFQ0lGSUVEEAASEwoPTE9HX0RSSVZFUl9GSUxFEAESEwoPTE9HX0RSSVZFUl9OT05FEAISFQoRTE9HX0RSSVZFUl9TWVNMT0cQAxITCg9MT0dfRFJJVkVSX0dFTEYQBBIWChJMT0dfRFJJVkVSX0ZMVUVOVEQQBRITCg9MT0dfRFJJVkVSX0xPS0kQBhIVChFMT0dfRFJJVkVSX1NQTFVOSxAHEhcKE0xPR19EUklWRVJfSk9VUk5BTEQQCBITCg9MT0dfRFJJVkVSX09UTFAQCUIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_duration, file_warren_v1_health, file_warren_v1_network, file_warren_v1_node, file_warren_v1_secret]);
+  fileDesc("Chl3YXJyZW4vdjEvY29udGFpbmVyLnByb3RvEgl3YXJyZW4udjEi3wMKCFRhc2tTcGVjEisKCWNvbnRhaW5lchgBIAEoCzIYLndhcnJlbi52MS5Db250YWluZXJTcGVjEiQKBmxpbWl0cxgCIAEoCzIULndhcnJlbi52MS5SZXNvdXJjZXMSKgoMcmVzZXJ2YXRpb25zGAMgASgLMhQud2FycmVuLnYxLlJlc291cmNlcxIpCgdyZXN0YXJ0GAQgASgLMhgud2FycmVuLnYxLlJlc3RhcnRQb2xpY3kSJwoHbmV0d29yaxgFIAEoDjIWLndhcnJlbi52MS5OZXR3b3JrTW9kZRIiCgNsb2cYBiABKAsyFS53YXJyZW4udjEuTG9nT3B0aW9ucxINCgVmb3JjZRgHIAEoBBInCgpob3N0X3BvcnRzGAggAygLMhMud2FycmVuLnYxLlBvcnRTcGVjEiYKBmhlYWx0aBgJIAEoCzIWLndhcnJlbi52MS5IZWFsdGhDaGVjaxIQCghhdHRhY2hlZBgKIAEoCBIiCglwcmVfc3RhcnQYCyADKAsyDy53YXJyZW4udjEuU3RlcBIjCgpwb3N0X3N0YXJ0GAwgAygLMg8ud2FycmVuLnYxLkhvb2sSIQoIcHJlX3N0b3AYDSADKAsyDy53YXJyZW4udjEuSG9vayKmAQoEU3RlcBIrCgljb250YWluZXIYASABKAsyGC53YXJyZW4udjEuQ29udGFpbmVyU3BlYxINCgVyZXNldBgCIAMoCRIkCgZsaW1pdHMYAyABKAsyFC53YXJyZW4udjEuUmVzb3VyY2VzEicKB25ldHdvcmsYBCABKA4yFi53YXJyZW4udjEuTmV0d29ya01vZGUSEwoLcGVyX3JlcGxpY2EYBSABKAgiVwoESG9vaxIPCgdjb21tYW5kGAEgAygJEgwKBHVzZXIYAiABKAkSEgoKcHJpdmlsZWdlZBgDIAEoCBIPCgd3b3JrZGlyGAQgASgJEgsKA2VudhgFIAMoCSKlAQoIUG9ydFNwZWMSDAoEbmFtZRgBIAEoCRIlCghwcm90b2NvbBgCIAEoDjITLndhcnJlbi52MS5Qcm90b2NvbBIOCgZ0YXJnZXQYAyABKA0SEQoJcHVibGlzaGVkGAQgASgNEg8KB2FkZHJlc3MYBSABKAkSMAoOY2xpZW50X2FkZHJlc3MYBiABKA4yGC53YXJyZW4udjEuQ2xpZW50QWRkcmVzcyKwBwoNQ29udGFpbmVyU3BlYxINCgVpbWFnZRgBIAEoCRIPCgdjb21tYW5kGAIgAygJEgwKBGFyZ3MYAyADKAkSCwoDZW52GAQgAygJEg8KB3dvcmtkaXIYBSABKAkSDAoEdXNlchgGIAEoCRIOCgZncm91cHMYByADKAkSEAoIaG9zdG5hbWUYCCABKAkSIAoGbW91bnRzGAkgAygLMhAud2FycmVuLnYxLk1vdW50EjQKBmxhYmVscxgKIAMoCzIkLndhcnJlbi52MS5Db250YWluZXJTcGVjLkxhYmVsc0VudHJ5EhEKCXJlYWRfb25seRgLIAEoCBIPCgdjYXBfYWRkGAwgAygJEhAKCGNhcF9kcm9wGA0gAygJEiIKB3VsaW1pdHMYDiADKAsyES53YXJyZW4udjEuVWxpbWl0EjYKB3N5c2N0bHMYDyADKAsyJS53YXJyZW4udjEuQ29udGFpbmVyU3BlYy5TeXNjdGxzRW50cnkSEwoLc3RvcF9zaWduYWwYECABKAkSNAoRc3RvcF9ncmFjZV9wZXJpb2QYESABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SDAoEaW5pdBgSIAEoCBIZChFub19uZXdfcHJpdmlsZWdlcxgTIAEoCBIqCgdzZWNjb21wGBQgASgOMhkud2FycmVuLnYxLlNlY2NvbXBQcm9maWxlEgsKA3R0eRgVIAEoCBIvCgxkcmFpbl9wZXJpb2QYFiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SJQoHc2VjcmV0cxgXIAMoCzIULndhcnJlbi52MS5TZWNyZXRVc2USIwoFaG9zdHMYGCADKAsyFC53YXJyZW4udjEuSG9zdEVudHJ5EiEKA2RucxgZIAEoCzIULndhcnJlbi52MS5EbnNDb25maWcSFgoOc2htX3NpemVfYnl0ZXMYGiABKAMSIgoHZGV2aWNlcxgbIAMoCzIRLndhcnJlbi52MS5EZXZpY2USEgoKcHJpdmlsZWdlZBgcIAEoCBINCgVzdGRpbhgdIAEoCBIuCg1kb2NrZXJfc29ja2V0GB4gASgOMhcud2FycmVuLnYxLkRvY2tlclNvY2tldBotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBGi4KDFN5c2N0bHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIioKCUhvc3RFbnRyeRIMCgRuYW1lGAEgASgJEg8KB2FkZHJlc3MYAiABKAkiPQoJRG5zQ29uZmlnEg8KB3NlcnZlcnMYASADKAkSDgoGc2VhcmNoGAIgAygJEg8KB29wdGlvbnMYAyADKAkiPQoGRGV2aWNlEg4KBnNvdXJjZRgBIAEoCRIOCgZ0YXJnZXQYAiABKAkSEwoLcGVybWlzc2lvbnMYAyABKAki2QEKBU1vdW50EiIKBHR5cGUYASABKA4yFC53YXJyZW4udjEuTW91bnRUeXBlEg4KBnNvdXJjZRgCIAEoCRIOCgZ0YXJnZXQYAyABKAkSEQoJcmVhZF9vbmx5GAQgASgIEhgKEHRtcGZzX3NpemVfYnl0ZXMYBSABKAMSEgoKdG1wZnNfbW9kZRgGIAEoDRImCgZ2b2x1bWUYByABKAsyFi53YXJyZW4udjEuVm9sdW1lTW91bnQSFQoNdG1wZnNfb3B0aW9ucxgIIAMoCRIMCgRzdGVwGAkgASgNIogCCgtWb2x1bWVNb3VudBIPCgdub19jb3B5GAEgASgIEg8KB3N1YnBhdGgYAiABKAkSDgoGZHJpdmVyGAMgASgJEjQKB29wdGlvbnMYBCADKAsyIy53YXJyZW4udjEuVm9sdW1lTW91bnQuT3B0aW9uc0VudHJ5EjIKBmxhYmVscxgFIAMoCzIiLndhcnJlbi52MS5Wb2x1bWVNb3VudC5MYWJlbHNFbnRyeRouCgxPcHRpb25zRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ARotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIjIKBlVsaW1pdBIMCgRuYW1lGAEgASgJEgwKBHNvZnQYAiABKAMSDAoEaGFyZBgDIAEoAyLuAQoNUmVzdGFydFBvbGljeRIuCgljb25kaXRpb24YASABKA4yGy53YXJyZW4udjEuUmVzdGFydENvbmRpdGlvbhIoCgVkZWxheRgCIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIsCgltYXhfZGVsYXkYAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SGQoMbWF4X2F0dGVtcHRzGAQgASgNSACIAQESKQoGd2luZG93GAUgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uQg8KDV9tYXhfYXR0ZW1wdHMi3gEKCkxvZ09wdGlvbnMSFgoObWF4X3NpemVfYnl0ZXMYASABKAMSEQoJbWF4X2ZpbGVzGAIgASgNEiQKBmRyaXZlchgDIAEoDjIULndhcnJlbi52MS5Mb2dEcml2ZXISGgoSc2VydmljZV9zaXplX2J5dGVzGAQgASgDEjMKB29wdGlvbnMYBSADKAsyIi53YXJyZW4udjEuTG9nT3B0aW9ucy5PcHRpb25zRW50cnkaLgoMT3B0aW9uc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoCToCOAEqYQoNQ2xpZW50QWRkcmVzcxIeChpDTElFTlRfQUREUkVTU19VTlNQRUNJRklFRBAAEhcKE0NMSUVOVF9BRERSRVNTX1JFQUwQARIXChNDTElFTlRfQUREUkVTU19OT0RFEAIqdgoMRG9ja2VyU29ja2V0Eh0KGURPQ0tFUl9TT0NLRVRfVU5TUEVDSUZJRUQQABIWChJET0NLRVJfU09DS0VUX1JFQUQQARIXChNET0NLRVJfU09DS0VUX1dSSVRFEAISFgoSRE9DS0VSX1NPQ0tFVF9OT0RFEAMqUQoOU2VjY29tcFByb2ZpbGUSHwobU0VDQ09NUF9QUk9GSUxFX1VOU1BFQ0lGSUVEEAASHgoaU0VDQ09NUF9QUk9GSUxFX1VOQ09ORklORUQQASppCglNb3VudFR5cGUSGgoWTU9VTlRfVFlQRV9VTlNQRUNJRklFRBAAEhMKD01PVU5UX1RZUEVfQklORBABEhQKEE1PVU5UX1RZUEVfVE1QRlMQAhIVChFNT1VOVF9UWVBFX1ZPTFVNRRADKnMKC05ldHdvcmtNb2RlEhwKGE5FVFdPUktfTU9ERV9VTlNQRUNJRklFRBAAEhUKEU5FVFdPUktfTU9ERV9OT05FEAESFQoRTkVUV09SS19NT0RFX0hPU1QQAhIYChRORVRXT1JLX01PREVfT1ZFUkxBWRADKo4BChBSZXN0YXJ0Q29uZGl0aW9uEiEKHVJFU1RBUlRfQ09ORElUSU9OX1VOU1BFQ0lGSUVEEAASGQoVUkVTVEFSVF9DT05ESVRJT05fQU5ZEAESIAocUkVTVEFSVF9DT05ESVRJT05fT05fRkFJTFVSRRACEhoKFlJFU1RBUlRfQ09ORElUSU9OX05PTkUQAyrvAQoJTG9nRHJpdmVyEhoKFkxPR19EUklWRVJfVU5TUEVDSUZJRUQQABITCg9MT0dfRFJJVkVSX0ZJTEUQARITCg9MT0dfRFJJVkVSX05PTkUQAhIVChFMT0dfRFJJVkVSX1NZU0xPRxADEhMKD0xPR19EUklWRVJfR0VMRhAEEhYKEkxPR19EUklWRVJfRkxVRU5URBAFEhMKD0xPR19EUklWRVJfTE9LSRAGEhUKEUxPR19EUklWRVJfU1BMVU5LEAcSFwoTTE9HX0RSSVZFUl9KT1VSTkFMRBAIEhMKD0xPR19EUklWRVJfT1RMUBAJQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_duration, file_warren_v1_health, file_warren_v1_network, file_warren_v1_node, file_warren_v1_secret]);
 
 /**
  * The template for the tasks of a service. Every change of it creates a new revision of the service
@@ -99,6 +99,29 @@ export type TaskSpec = Message<"warren.v1.TaskSpec"> & {
    * @generated from field: bool attached = 10;
    */
   attached: boolean;
+
+  /**
+   * Containers that must succeed, one after the other, before the program starts for the first time.
+   *
+   * @generated from field: repeated warren.v1.Step pre_start = 11;
+   */
+  preStart: Step[];
+
+  /**
+   * Commands that run in the container after each start of the program, one after the other. The task
+   * serves only when they have succeeded. If one fails, the program is stopped and counts as failed.
+   *
+   * @generated from field: repeated warren.v1.Hook post_start = 12;
+   */
+  postStart: Hook[];
+
+  /**
+   * Commands that run in the container before the program receives its stop signal, one after the
+   * other. Together they are limited to the stop grace period, but to at least 10 s.
+   *
+   * @generated from field: repeated warren.v1.Hook pre_stop = 13;
+   */
+  preStop: Hook[];
 };
 
 /**
@@ -107,6 +130,107 @@ export type TaskSpec = Message<"warren.v1.TaskSpec"> & {
  */
 export const TaskSpecSchema: GenMessage<TaskSpec> = /*@__PURE__*/
   messageDesc(file_warren_v1_container, 0);
+
+/**
+ * A container that runs to its end before the program of a task starts. It has the settings of the
+ * task's container, except those that it sets itself.
+ *
+ * @generated from message warren.v1.Step
+ */
+export type Step = Message<"warren.v1.Step"> & {
+  /**
+   * The fields that differ from the task's container. `env` is added to the variables of the task's
+   * container; other fields replace its values. The step's own mounts and secrets are in the task's
+   * container: see Mount.step and SecretUse.step.
+   *
+   * @generated from field: warren.v1.ContainerSpec container = 1;
+   */
+  container?: ContainerSpec | undefined;
+
+  /**
+   * The fields of the task's container that the step does not inherit, such as read_only.
+   *
+   * @generated from field: repeated string reset = 2;
+   */
+  reset: string[];
+
+  /**
+   * Unset: the limits of the task.
+   *
+   * @generated from field: warren.v1.Resources limits = 3;
+   */
+  limits?: Resources | undefined;
+
+  /**
+   * Unspecified: the network of the task.
+   *
+   * @generated from field: warren.v1.NetworkMode network = 4;
+   */
+  network: NetworkMode;
+
+  /**
+   * The step runs in each task. Otherwise it runs once for each revision, in one of the tasks.
+   *
+   * @generated from field: bool per_replica = 5;
+   */
+  perReplica: boolean;
+};
+
+/**
+ * Describes the message warren.v1.Step.
+ * Use `create(StepSchema)` to create a new message.
+ */
+export const StepSchema: GenMessage<Step> = /*@__PURE__*/
+  messageDesc(file_warren_v1_container, 1);
+
+/**
+ * A command that runs in the container of a task.
+ *
+ * @generated from message warren.v1.Hook
+ */
+export type Hook = Message<"warren.v1.Hook"> & {
+  /**
+   * The program and its arguments.
+   *
+   * @generated from field: repeated string command = 1;
+   */
+  command: string[];
+
+  /**
+   * A name or uid, optionally followed by :group or :gid. Default: the user of the task's program.
+   *
+   * @generated from field: string user = 2;
+   */
+  user: string;
+
+  /**
+   * Give the command all capabilities. ClusterSpec.forbid_privileged forbids it.
+   *
+   * @generated from field: bool privileged = 3;
+   */
+  privileged: boolean;
+
+  /**
+   * An absolute path in the container. Default: the working directory of the task's program.
+   *
+   * @generated from field: string workdir = 4;
+   */
+  workdir: string;
+
+  /**
+   * Environment variables as KEY=VALUE. They are added to those of the task's program.
+   *
+   * @generated from field: repeated string env = 5;
+   */
+  env: string[];
+};
+
+/**
+ * Describes the message warren.v1.Hook.
+ * Use `create(HookSchema)` to create a new message.
+ */
+export const HookSchema: GenMessage<Hook> = /*@__PURE__*/
+  messageDesc(file_warren_v1_container, 2);
 
 /**
  * A published port.
@@ -162,7 +286,7 @@ export type PortSpec = Message<"warren.v1.PortSpec"> & {
  * Use `create(PortSpecSchema)` to create a new message.
  */
 export const PortSpecSchema: GenMessage<PortSpec> = /*@__PURE__*/
-  messageDesc(file_warren_v1_container, 1);
+  messageDesc(file_warren_v1_container, 3);
 
 /**
  * The program to run and its environment. Unset fields take the values of the image.
@@ -172,7 +296,7 @@ export const PortSpecSchema: GenMessage<PortSpec> = /*@__PURE__*/
 export type ContainerSpec = Message<"warren.v1.ContainerSpec"> & {
   /**
    * The image, as Docker users write it: nginx, registry.example:5000/team/app:1.2 or
-   * name@sha256:….
+   * name@sha256:…. Only a Step may leave it empty.
    *
    * @generated from field: string image = 1;
    */
@@ -394,7 +518,7 @@ export type ContainerSpec = Message<"warren.v1.ContainerSpec"> & {
  * Use `create(ContainerSpecSchema)` to create a new message.
  */
 export const ContainerSpecSchema: GenMessage<ContainerSpec> = /*@__PURE__*/
-  messageDesc(file_warren_v1_container, 2);
+  messageDesc(file_warren_v1_container, 4);
 
 /**
  * A name that resolves to a fixed address in a container.
@@ -420,7 +544,7 @@ export type HostEntry = Message<"warren.v1.HostEntry"> & {
  * Use `create(HostEntrySchema)` to create a new message.
  */
 export const HostEntrySchema: GenMessage<HostEntry> = /*@__PURE__*/
-  messageDesc(file_warren_v1_container, 3);
+  messageDesc(file_warren_v1_container, 5);
 
 /**
  * How a container resolves names that are not those of services. Unset fields take the values of
@@ -456,7 +580,7 @@ export type DnsConfig = Message<"warren.v1.DnsConfig"> & {
  * Use `create(DnsConfigSchema)` to create a new message.
  */
 export const DnsConfigSchema: GenMessage<DnsConfig> = /*@__PURE__*/
-  messageDesc(file_warren_v1_container, 4);
+  messageDesc(file_warren_v1_container, 6);
 
 /**
  * A device of the node, such as /dev/ttyUSB0.
@@ -492,7 +616,7 @@ export type Device = Message<"warren.v1.Device"> & {
  * Use `create(DeviceSchema)` to create a new message.
  */
 export const DeviceSchema: GenMessage<Device> = /*@__PURE__*/
-  messageDesc(file_warren_v1_container, 5);
+  messageDesc(file_warren_v1_container, 7);
 
 /**
  * A directory of the node, or an area of memory, that appears in the container.
@@ -556,6 +680,14 @@ export type Mount = Message<"warren.v1.Mount"> & {
    * @generated from field: repeated string tmpfs_options = 8;
    */
   tmpfsOptions: string[];
+
+  /**
+   * Only the step of TaskSpec.pre_start with this number (1, 2, 3 …) has the mount. 0: the program has
+   * it, and all steps that have no mount of their own with the same target.
+   *
+   * @generated from field: uint32 step = 9;
+   */
+  step: number;
 };
 
 /**
@@ -563,7 +695,7 @@ export type Mount = Message<"warren.v1.Mount"> & {
  * Use `create(MountSchema)` to create a new message.
  */
 export const MountSchema: GenMessage<Mount> = /*@__PURE__*/
-  messageDesc(file_warren_v1_container, 6);
+  messageDesc(file_warren_v1_container, 8);
 
 /**
  * How a volume is mounted, and how it is created if it does not exist yet.
@@ -608,7 +740,7 @@ export type VolumeMount = Message<"warren.v1.VolumeMount"> & {
  * Use `create(VolumeMountSchema)` to create a new message.
  */
 export const VolumeMountSchema: GenMessage<VolumeMount> = /*@__PURE__*/
-  messageDesc(file_warren_v1_container, 7);
+  messageDesc(file_warren_v1_container, 9);
 
 /**
  * A resource limit of the process, as described in setrlimit(2).
@@ -643,7 +775,7 @@ export type Ulimit = Message<"warren.v1.Ulimit"> & {
  * Use `create(UlimitSchema)` to create a new message.
  */
 export const UlimitSchema: GenMessage<Ulimit> = /*@__PURE__*/
-  messageDesc(file_warren_v1_container, 8);
+  messageDesc(file_warren_v1_container, 10);
 
 /**
  * What the agent does when the program of a task ends by itself.
@@ -695,7 +827,7 @@ export type RestartPolicy = Message<"warren.v1.RestartPolicy"> & {
  * Use `create(RestartPolicySchema)` to create a new message.
  */
 export const RestartPolicySchema: GenMessage<RestartPolicy> = /*@__PURE__*/
-  messageDesc(file_warren_v1_container, 9);
+  messageDesc(file_warren_v1_container, 11);
 
 /**
  * How much of a task's output to keep on its node, and where else the node sends it.
@@ -747,7 +879,7 @@ export type LogOptions = Message<"warren.v1.LogOptions"> & {
  * Use `create(LogOptionsSchema)` to create a new message.
  */
 export const LogOptionsSchema: GenMessage<LogOptions> = /*@__PURE__*/
-  messageDesc(file_warren_v1_container, 10);
+  messageDesc(file_warren_v1_container, 12);
 
 /**
  * The source address of connections from outside the cluster.

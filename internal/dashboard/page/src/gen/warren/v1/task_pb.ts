@@ -23,7 +23,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/task.proto.
  */
 export const file_warren_v1_task: GenFile = /*@__PURE__*/
-  fileDesc("ChR3YXJyZW4vdjEvdGFzay5wcm90bxIJd2FycmVuLnYxIoECCgRUYXNrEh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRISCgpzZXJ2aWNlX2lkGAIgASgJEhQKDHNlcnZpY2VfbmFtZRgDIAEoCRIMCgRzbG90GAQgASgNEhAKCHJldmlzaW9uGAUgASgEEg8KB25vZGVfaWQYBiABKAkSKAoHZGVzaXJlZBgHIAEoDjIXLndhcnJlbi52MS5EZXNpcmVkU3RhdGUSJQoGc3RhdHVzGAggASgLMhUud2FycmVuLnYxLlRhc2tTdGF0dXMSEQoJZGlzcGxhY2VkGAkgASgIEg0KBXRyYWNlGAogASgJEgwKBGhlbGQYCyABKAgiugQKClRhc2tTdGF0dXMSIwoFc3RhdGUYASABKA4yFC53YXJyZW4udjEuVGFza1N0YXRlEg8KB2F0dGVtcHQYAiABKA0SKQoFc2luY2UYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg8KB21lc3NhZ2UYBCABKAkSDQoFZXJyb3IYBSABKAkSIQoEZXhpdBgGIAEoCzITLndhcnJlbi52MS5UYXNrRXhpdBIUCgxjb250YWluZXJfaWQYByABKAkSCwoDcGlkGAggASgNEhQKDGltYWdlX2RpZ2VzdBgJIAEoCRIuCgpzdGFydGVkX2F0GAogASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIPCgdhZGRyZXNzGAsgASgJEg8KB3NlcnZpbmcYDCABKAgSJQoGaGVhbHRoGA0gASgLMhUud2FycmVuLnYxLlRhc2tIZWFsdGgSJgoJaW5jaWRlbnRzGA4gAygLMhMud2FycmVuLnYxLkluY2lkZW50EiEKBnJlYXNvbhgPIAEoCzIRLndhcnJlbi52MS5SZWFzb24SKQoMY2xvc2VkX3BvcnRzGBAgAygLMhMud2FycmVuLnYxLlRhc2tQb3J0EhQKDGV4cG9zZWRfcG9ydBgRIAEoDRIPCgdkZWxldGVkGBIgASgIEhEKCWxvZ19lcnJvchgTIAEoCRIUCgxhY2NlcHRzX2lwdjYYFCABKAgSEAoIcHJlcGFyZWQYFSABKAgizgEKCEluY2lkZW50EiYKAmF0GAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIPCgdhdHRlbXB0GAIgASgNEiUKBGtpbmQYAyABKA4yFy53YXJyZW4udjEuSW5jaWRlbnRLaW5kEg8KB21lc3NhZ2UYBCABKAkSLgoKc3RhcnRlZF9hdBgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASIQoGcmVhc29uGAYgASgLMhEud2FycmVuLnYxLlJlYXNvbiJpCghUYXNrRXhpdBIMCgRjb2RlGAEgASgNEhIKCm9vbV9raWxsZWQYAiABKAgSJgoCYXQYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhMKC2xhc3Rfb3V0cHV0GAQgASgJIm4KEExpc3RUYXNrc1JlcXVlc3QSDwoHc2VydmljZRgBIAEoCRIMCgRub2RlGAIgASgJEhQKDHJ1bm5pbmdfb25seRgDIAEoCBIRCglwYWdlX3NpemUYBCABKA0SEgoKcGFnZV90b2tlbhgFIAEoCSJRChFMaXN0VGFza3NSZXNwb25zZRIjCgV0YXNrcxgBIAMoCzIULndhcnJlbi52MS5UYXNrRW50cnkSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJIoMBCglUYXNrRW50cnkSHQoEdGFzaxgBIAEoCzIPLndhcnJlbi52MS5UYXNrEhUKDW5vZGVfaG9zdG5hbWUYAiABKAkSDQoFaW1hZ2UYAyABKAkSFAoMaXB2Nl9hZGRyZXNzGAQgASgJEhsKE3B1YmxpY19pcHY2X2FkZHJlc3MYBSABKAkiHQoOR2V0VGFza1JlcXVlc3QSCwoDcmVmGAEgASgJIlkKD0dldFRhc2tSZXNwb25zZRIjCgVlbnRyeRgBIAEoCzIULndhcnJlbi52MS5UYXNrRW50cnkSIQoEc3BlYxgCIAEoCzITLndhcnJlbi52MS5UYXNrU3BlYyp+CgxEZXNpcmVkU3RhdGUSHQoZREVTSVJFRF9TVEFURV9VTlNQRUNJRklFRBAAEhkKFURFU0lSRURfU1RBVEVfUlVOTklORxABEhoKFkRFU0lSRURfU1RBVEVfU0hVVERPV04QAhIYChRERVNJUkVEX1NUQVRFX1JFTU9WRRADKrMCCglUYXNrU3RhdGUSGgoWVEFTS19TVEFURV9VTlNQRUNJRklFRBAAEhYKElRBU0tfU1RBVEVfUEVORElORxABEhcKE1RBU0tfU1RBVEVfQVNTSUdORUQQAhIYChRUQVNLX1NUQVRFX1BSRVBBUklORxADEhcKE1RBU0tfU1RBVEVfU1RBUlRJTkcQBBIWChJUQVNLX1NUQVRFX1JVTk5JTkcQBRIXChNUQVNLX1NUQVRFX1NUT1BQSU5HEAYSFwoTVEFTS19TVEFURV9DT01QTEVURRAHEhUKEVRBU0tfU1RBVEVfRkFJTEVEEAgSFwoTVEFTS19TVEFURV9TSFVURE9XThAJEhcKE1RBU0tfU1RBVEVfUkVKRUNURUQQChITCg9UQVNLX1NUQVRFX0xPU1QQCyq5AQoMSW5jaWRlbnRLaW5kEh0KGUlOQ0lERU5UX0tJTkRfVU5TUEVDSUZJRUQQABIWChJJTkNJREVOVF9LSU5EX0VYSVQQARIbChdJTkNJREVOVF9LSU5EX1VOSEVBTFRIWRACEhkKFUlOQ0lERU5UX0tJTkRfSEVBTFRIWRADEhoKFklOQ0lERU5UX0tJTkRfUkVKRUNURUQQBBIeChpJTkNJREVOVF9LSU5EX0NISUxEX0tJTExFRBAFMrUBCgtUYXNrU2VydmljZRJVCglMaXN0VGFza3MSGy53YXJyZW4udjEuTGlzdFRhc2tzUmVxdWVzdBocLndhcnJlbi52MS5MaXN0VGFza3NSZXNwb25zZSINkAIByqUZBgoEAQIDBxJPCgdHZXRUYXNrEhkud2FycmVuLnYxLkdldFRhc2tSZXF1ZXN0Ghoud2FycmVuLnYxLkdldFRhc2tSZXNwb25zZSINkAIByqUZBgoEAQIDB0IzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_container, file_warren_v1_health, file_warren_v1_meta, file_warren_v1_network, file_warren_v1_reason]);
+  fileDesc("ChR3YXJyZW4vdjEvdGFzay5wcm90bxIJd2FycmVuLnYxIoECCgRUYXNrEh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRISCgpzZXJ2aWNlX2lkGAIgASgJEhQKDHNlcnZpY2VfbmFtZRgDIAEoCRIMCgRzbG90GAQgASgNEhAKCHJldmlzaW9uGAUgASgEEg8KB25vZGVfaWQYBiABKAkSKAoHZGVzaXJlZBgHIAEoDjIXLndhcnJlbi52MS5EZXNpcmVkU3RhdGUSJQoGc3RhdHVzGAggASgLMhUud2FycmVuLnYxLlRhc2tTdGF0dXMSEQoJZGlzcGxhY2VkGAkgASgIEg0KBXRyYWNlGAogASgJEgwKBGhlbGQYCyABKAgiwAUKClRhc2tTdGF0dXMSIwoFc3RhdGUYASABKA4yFC53YXJyZW4udjEuVGFza1N0YXRlEg8KB2F0dGVtcHQYAiABKA0SKQoFc2luY2UYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg8KB21lc3NhZ2UYBCABKAkSDQoFZXJyb3IYBSABKAkSIQoEZXhpdBgGIAEoCzITLndhcnJlbi52MS5UYXNrRXhpdBIUCgxjb250YWluZXJfaWQYByABKAkSCwoDcGlkGAggASgNEhQKDGltYWdlX2RpZ2VzdBgJIAEoCRIuCgpzdGFydGVkX2F0GAogASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIPCgdhZGRyZXNzGAsgASgJEg8KB3NlcnZpbmcYDCABKAgSJQoGaGVhbHRoGA0gASgLMhUud2FycmVuLnYxLlRhc2tIZWFsdGgSJgoJaW5jaWRlbnRzGA4gAygLMhMud2FycmVuLnYxLkluY2lkZW50EiEKBnJlYXNvbhgPIAEoCzIRLndhcnJlbi52MS5SZWFzb24SKQoMY2xvc2VkX3BvcnRzGBAgAygLMhMud2FycmVuLnYxLlRhc2tQb3J0EhQKDGV4cG9zZWRfcG9ydBgRIAEoDRIPCgdkZWxldGVkGBIgASgIEhEKCWxvZ19lcnJvchgTIAEoCRIUCgxhY2NlcHRzX2lwdjYYFCABKAgSEAoIcHJlcGFyZWQYFSABKAgSEgoKc3RlcHNfZG9uZRgWIAEoDRI8CgxzdGVwX2RpZ2VzdHMYFyADKAsyJi53YXJyZW4udjEuVGFza1N0YXR1cy5TdGVwRGlnZXN0c0VudHJ5GjIKEFN0ZXBEaWdlc3RzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASLOAQoISW5jaWRlbnQSJgoCYXQYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg8KB2F0dGVtcHQYAiABKA0SJQoEa2luZBgDIAEoDjIXLndhcnJlbi52MS5JbmNpZGVudEtpbmQSDwoHbWVzc2FnZRgEIAEoCRIuCgpzdGFydGVkX2F0GAUgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIhCgZyZWFzb24YBiABKAsyES53YXJyZW4udjEuUmVhc29uIuYBCgxTdGVwUHJvZ3Jlc3MSDAoEZG9uZRgBIAEoDRIOCgZydW5uZXIYAiABKAkSLQoJZmFpbGVkX2F0GAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIiCgdmYWlsdXJlGAQgASgLMhEud2FycmVuLnYxLlJlYXNvbhI1CgdkaWdlc3RzGAUgAygLMiQud2FycmVuLnYxLlN0ZXBQcm9ncmVzcy5EaWdlc3RzRW50cnkaLgoMRGlnZXN0c0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoCToCOAEiaQoIVGFza0V4aXQSDAoEY29kZRgBIAEoDRISCgpvb21fa2lsbGVkGAIgASgIEiYKAmF0GAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBITCgtsYXN0X291dHB1dBgEIAEoCSJuChBMaXN0VGFza3NSZXF1ZXN0Eg8KB3NlcnZpY2UYASABKAkSDAoEbm9kZRgCIAEoCRIUCgxydW5uaW5nX29ubHkYAyABKAgSEQoJcGFnZV9zaXplGAQgASgNEhIKCnBhZ2VfdG9rZW4YBSABKAkiUQoRTGlzdFRhc2tzUmVzcG9uc2USIwoFdGFza3MYASADKAsyFC53YXJyZW4udjEuVGFza0VudHJ5EhcKD25leHRfcGFnZV90b2tlbhgCIAEoCSKDAQoJVGFza0VudHJ5Eh0KBHRhc2sYASABKAsyDy53YXJyZW4udjEuVGFzaxIVCg1ub2RlX2hvc3RuYW1lGAIgASgJEg0KBWltYWdlGAMgASgJEhQKDGlwdjZfYWRkcmVzcxgEIAEoCRIbChNwdWJsaWNfaXB2Nl9hZGRyZXNzGAUgASgJIh0KDkdldFRhc2tSZXF1ZXN0EgsKA3JlZhgBIAEoCSJZCg9HZXRUYXNrUmVzcG9uc2USIwoFZW50cnkYASABKAsyFC53YXJyZW4udjEuVGFza0VudHJ5EiEKBHNwZWMYAiABKAsyEy53YXJyZW4udjEuVGFza1NwZWMqfgoMRGVzaXJlZFN0YXRlEh0KGURFU0lSRURfU1RBVEVfVU5TUEVDSUZJRUQQABIZChVERVNJUkVEX1NUQVRFX1JVTk5JTkcQARIaChZERVNJUkVEX1NUQVRFX1NIVVRET1dOEAISGAoUREVTSVJFRF9TVEFURV9SRU1PVkUQAyqzAgoJVGFza1N0YXRlEhoKFlRBU0tfU1RBVEVfVU5TUEVDSUZJRUQQABIWChJUQVNLX1NUQVRFX1BFTkRJTkcQARIXChNUQVNLX1NUQVRFX0FTU0lHTkVEEAISGAoUVEFTS19TVEFURV9QUkVQQVJJTkcQAxIXChNUQVNLX1NUQVRFX1NUQVJUSU5HEAQSFgoSVEFTS19TVEFURV9SVU5OSU5HEAUSFwoTVEFTS19TVEFURV9TVE9QUElORxAGEhcKE1RBU0tfU1RBVEVfQ09NUExFVEUQBxIVChFUQVNLX1NUQVRFX0ZBSUxFRBAIEhcKE1RBU0tfU1RBVEVfU0hVVERPV04QCRIXChNUQVNLX1NUQVRFX1JFSkVDVEVEEAoSEwoPVEFTS19TVEFURV9MT1NUEAsq3AEKDEluY2lkZW50S2luZBIdChlJTkNJREVOVF9LSU5EX1VOU1BFQ0lGSUVEEAASFgoSSU5DSURFTlRfS0lORF9FWElUEAESGwoXSU5DSURFTlRfS0lORF9VTkhFQUxUSFkQAhIZChVJTkNJREVOVF9LSU5EX0hFQUxUSFkQAxIaChZJTkNJREVOVF9LSU5EX1JFSkVDVEVEEAQSHgoaSU5DSURFTlRfS0lORF9DSElMRF9LSUxMRUQQBRIhCh1JTkNJREVOVF9LSU5EX1BSRV9TVE9QX0ZBSUxFRBAGMrUBCgtUYXNrU2VydmljZRJVCglMaXN0VGFza3MSGy53YXJyZW4udjEuTGlzdFRhc2tzUmVxdWVzdBocLndhcnJlbi52MS5MaXN0VGFza3NSZXNwb25zZSINkAIByqUZBgoEAQIDBxJPCgdHZXRUYXNrEhkud2FycmVuLnYxLkdldFRhc2tSZXF1ZXN0Ghoud2FycmVuLnYxLkdldFRhc2tSZXNwb25zZSINkAIByqUZBgoEAQIDB0IzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_container, file_warren_v1_health, file_warren_v1_meta, file_warren_v1_network, file_warren_v1_reason]);
 
 /**
  * One placement of one slot of a service. A task never moves to another node: a new task in the
@@ -272,6 +272,20 @@ export type TaskStatus = Message<"warren.v1.TaskStatus"> & {
    * @generated from field: bool prepared = 21;
    */
   prepared: boolean;
+
+  /**
+   * How many steps of TaskSpec.pre_start have succeeded, in this task or for its whole revision.
+   *
+   * @generated from field: uint32 steps_done = 22;
+   */
+  stepsDone: number;
+
+  /**
+   * The digests of the images of those steps that have their own image, by the image's name.
+   *
+   * @generated from field: map<string, string> step_digests = 23;
+   */
+  stepDigests: { [key: string]: string };
 };
 
 /**
@@ -332,6 +346,55 @@ export const IncidentSchema: GenMessage<Incident> = /*@__PURE__*/
   messageDesc(file_warren_v1_task, 2);
 
 /**
+ * How far the steps of TaskSpec.pre_start have come for a revision.
+ *
+ * @generated from message warren.v1.StepProgress
+ */
+export type StepProgress = Message<"warren.v1.StepProgress"> & {
+  /**
+   * How many steps have succeeded in at least one task. Of these, only steps with per_replica run again.
+   *
+   * @generated from field: uint32 done = 1;
+   */
+  done: number;
+
+  /**
+   * The id of the task that runs the next step without per_replica. The other tasks wait for it.
+   *
+   * @generated from field: string runner = 2;
+   */
+  runner: string;
+
+  /**
+   * When such a step last failed. The tasks that existed at this time fail with it.
+   *
+   * @generated from field: google.protobuf.Timestamp failed_at = 3;
+   */
+  failedAt?: Timestamp | undefined;
+
+  /**
+   * Why the step failed.
+   *
+   * @generated from field: warren.v1.Reason failure = 4;
+   */
+  failure?: Reason | undefined;
+
+  /**
+   * The same as in TaskStatus. All tasks of the revision use these images.
+   *
+   * @generated from field: map<string, string> digests = 5;
+   */
+  digests: { [key: string]: string };
+};
+
+/**
+ * Describes the message warren.v1.StepProgress.
+ * Use `create(StepProgressSchema)` to create a new message.
+ */
+export const StepProgressSchema: GenMessage<StepProgress> = /*@__PURE__*/
+  messageDesc(file_warren_v1_task, 3);
+
+/**
  * How a program ended.
  *
  * @generated from message warren.v1.TaskExit
@@ -369,7 +432,7 @@ export type TaskExit = Message<"warren.v1.TaskExit"> & {
  * Use `create(TaskExitSchema)` to create a new message.
  */
 export const TaskExitSchema: GenMessage<TaskExit> = /*@__PURE__*/
-  messageDesc(file_warren_v1_task, 3);
+  messageDesc(file_warren_v1_task, 4);
 
 /**
  * @generated from message warren.v1.ListTasksRequest
@@ -416,7 +479,7 @@ export type ListTasksRequest = Message<"warren.v1.ListTasksRequest"> & {
  * Use `create(ListTasksRequestSchema)` to create a new message.
  */
 export const ListTasksRequestSchema: GenMessage<ListTasksRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_task, 4);
+  messageDesc(file_warren_v1_task, 5);
 
 /**
  * @generated from message warren.v1.ListTasksResponse
@@ -440,7 +503,7 @@ export type ListTasksResponse = Message<"warren.v1.ListTasksResponse"> & {
  * Use `create(ListTasksResponseSchema)` to create a new message.
  */
 export const ListTasksResponseSchema: GenMessage<ListTasksResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_task, 5);
+  messageDesc(file_warren_v1_task, 6);
 
 /**
  * A task, with the names of its node and its image.
@@ -487,7 +550,7 @@ export type TaskEntry = Message<"warren.v1.TaskEntry"> & {
  * Use `create(TaskEntrySchema)` to create a new message.
  */
 export const TaskEntrySchema: GenMessage<TaskEntry> = /*@__PURE__*/
-  messageDesc(file_warren_v1_task, 6);
+  messageDesc(file_warren_v1_task, 7);
 
 /**
  * @generated from message warren.v1.GetTaskRequest
@@ -508,7 +571,7 @@ export type GetTaskRequest = Message<"warren.v1.GetTaskRequest"> & {
  * Use `create(GetTaskRequestSchema)` to create a new message.
  */
 export const GetTaskRequestSchema: GenMessage<GetTaskRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_task, 7);
+  messageDesc(file_warren_v1_task, 8);
 
 /**
  * @generated from message warren.v1.GetTaskResponse
@@ -530,7 +593,7 @@ export type GetTaskResponse = Message<"warren.v1.GetTaskResponse"> & {
  * Use `create(GetTaskResponseSchema)` to create a new message.
  */
 export const GetTaskResponseSchema: GenMessage<GetTaskResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_task, 8);
+  messageDesc(file_warren_v1_task, 9);
 
 /**
  * What the managers want a task to do. The value can only change to one that is further down in
@@ -711,6 +774,13 @@ export enum IncidentKind {
    * @generated from enum value: INCIDENT_KIND_CHILD_KILLED = 5;
    */
   CHILD_KILLED = 5,
+
+  /**
+   * A command of TaskSpec.pre_stop has failed. The program was stopped all the same.
+   *
+   * @generated from enum value: INCIDENT_KIND_PRE_STOP_FAILED = 6;
+   */
+  PRE_STOP_FAILED = 6,
 }
 
 /**
