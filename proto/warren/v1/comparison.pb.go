@@ -9,6 +9,7 @@ package warrenv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -73,9 +74,89 @@ func (RequestCheck) EnumDescriptor() ([]byte, []int) {
 	return file_warren_v1_comparison_proto_rawDescGZIP(), []int{0}
 }
 
-// How many web requests have failed with the new and with the old revision during a rollout.
+type RequestVerdict int32
+
+const (
+	RequestVerdict_REQUEST_VERDICT_UNSPECIFIED RequestVerdict = 0
+	// One of the revisions has answered too few requests for a comparison.
+	RequestVerdict_REQUEST_VERDICT_TOO_FEW RequestVerdict = 1
+	// The new revision is not clearly worse.
+	RequestVerdict_REQUEST_VERDICT_NOT_WORSE RequestVerdict = 2
+	// The new revision seems worse, but this may be chance. The rollout waits a limited time for more
+	// requests.
+	RequestVerdict_REQUEST_VERDICT_SUSPECT RequestVerdict = 3
+	// The new revision is clearly worse. This verdict is final.
+	RequestVerdict_REQUEST_VERDICT_WORSE RequestVerdict = 4
+	// More requests fail with the new revision, but nearly all of them come from one or two clients.
+	RequestVerdict_REQUEST_VERDICT_FEW_CLIENTS RequestVerdict = 5
+	// The old revision had begun to fail just before the new one replaced it.
+	RequestVerdict_REQUEST_VERDICT_OLD_FAILING RequestVerdict = 6
+)
+
+// Enum value maps for RequestVerdict.
+var (
+	RequestVerdict_name = map[int32]string{
+		0: "REQUEST_VERDICT_UNSPECIFIED",
+		1: "REQUEST_VERDICT_TOO_FEW",
+		2: "REQUEST_VERDICT_NOT_WORSE",
+		3: "REQUEST_VERDICT_SUSPECT",
+		4: "REQUEST_VERDICT_WORSE",
+		5: "REQUEST_VERDICT_FEW_CLIENTS",
+		6: "REQUEST_VERDICT_OLD_FAILING",
+	}
+	RequestVerdict_value = map[string]int32{
+		"REQUEST_VERDICT_UNSPECIFIED": 0,
+		"REQUEST_VERDICT_TOO_FEW":     1,
+		"REQUEST_VERDICT_NOT_WORSE":   2,
+		"REQUEST_VERDICT_SUSPECT":     3,
+		"REQUEST_VERDICT_WORSE":       4,
+		"REQUEST_VERDICT_FEW_CLIENTS": 5,
+		"REQUEST_VERDICT_OLD_FAILING": 6,
+	}
+)
+
+func (x RequestVerdict) Enum() *RequestVerdict {
+	p := new(RequestVerdict)
+	*p = x
+	return p
+}
+
+func (x RequestVerdict) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RequestVerdict) Descriptor() protoreflect.EnumDescriptor {
+	return file_warren_v1_comparison_proto_enumTypes[1].Descriptor()
+}
+
+func (RequestVerdict) Type() protoreflect.EnumType {
+	return &file_warren_v1_comparison_proto_enumTypes[1]
+}
+
+func (x RequestVerdict) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RequestVerdict.Descriptor instead.
+func (RequestVerdict) EnumDescriptor() ([]byte, []int) {
+	return file_warren_v1_comparison_proto_rawDescGZIP(), []int{1}
+}
+
+// How many web requests have failed with the new and with the old revision during a rollout. The
+// numbers are those of the moment in which the leader has last written the comparison.
 type RequestComparison struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Rollout     *ComparedRollout       `protobuf:"bytes,1,opt,name=rollout,proto3" json:"rollout,omitempty"`
+	Verdict     RequestVerdict         `protobuf:"varint,2,opt,name=verdict,proto3,enum=warren.v1.RequestVerdict" json:"verdict,omitempty"`
+	NewRequests uint64                 `protobuf:"varint,3,opt,name=new_requests,json=newRequests,proto3" json:"new_requests,omitempty"`
+	NewFailed   uint64                 `protobuf:"varint,4,opt,name=new_failed,json=newFailed,proto3" json:"new_failed,omitempty"`
+	OldRequests uint64                 `protobuf:"varint,5,opt,name=old_requests,json=oldRequests,proto3" json:"old_requests,omitempty"`
+	OldFailed   uint64                 `protobuf:"varint,6,opt,name=old_failed,json=oldFailed,proto3" json:"old_failed,omitempty"`
+	// The numbers of the old revision are those of its last minutes, because the revisions have not
+	// answered enough requests at the same time.
+	Earlier bool `protobuf:"varint,7,opt,name=earlier,proto3" json:"earlier,omitempty"`
+	// When the verdict was REQUEST_VERDICT_SUSPECT for the first time in this rollout.
+	SuspectSince  *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=suspect_since,json=suspectSince,proto3" json:"suspect_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -110,16 +191,152 @@ func (*RequestComparison) Descriptor() ([]byte, []int) {
 	return file_warren_v1_comparison_proto_rawDescGZIP(), []int{0}
 }
 
-// The web requests that an ingress node has sent to tasks.
-type RequestCounts struct {
+func (x *RequestComparison) GetRollout() *ComparedRollout {
+	if x != nil {
+		return x.Rollout
+	}
+	return nil
+}
+
+func (x *RequestComparison) GetVerdict() RequestVerdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return RequestVerdict_REQUEST_VERDICT_UNSPECIFIED
+}
+
+func (x *RequestComparison) GetNewRequests() uint64 {
+	if x != nil {
+		return x.NewRequests
+	}
+	return 0
+}
+
+func (x *RequestComparison) GetNewFailed() uint64 {
+	if x != nil {
+		return x.NewFailed
+	}
+	return 0
+}
+
+func (x *RequestComparison) GetOldRequests() uint64 {
+	if x != nil {
+		return x.OldRequests
+	}
+	return 0
+}
+
+func (x *RequestComparison) GetOldFailed() uint64 {
+	if x != nil {
+		return x.OldFailed
+	}
+	return 0
+}
+
+func (x *RequestComparison) GetEarlier() bool {
+	if x != nil {
+		return x.Earlier
+	}
+	return false
+}
+
+func (x *RequestComparison) GetSuspectSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SuspectSince
+	}
+	return nil
+}
+
+// Identifies a rollout whose requests are compared. The fields are those of Rollout. So the counts
+// start again when a user resumes the rollout.
+type ComparedRollout struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          uint64                 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            uint64                 `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
+	StartedAt     *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
+	Resumes       uint64                 `protobuf:"varint,4,opt,name=resumes,proto3" json:"resumes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ComparedRollout) Reset() {
+	*x = ComparedRollout{}
+	mi := &file_warren_v1_comparison_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ComparedRollout) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ComparedRollout) ProtoMessage() {}
+
+func (x *ComparedRollout) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_comparison_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ComparedRollout.ProtoReflect.Descriptor instead.
+func (*ComparedRollout) Descriptor() ([]byte, []int) {
+	return file_warren_v1_comparison_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ComparedRollout) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *ComparedRollout) GetTo() uint64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+func (x *ComparedRollout) GetStartedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartedAt
+	}
+	return nil
+}
+
+func (x *ComparedRollout) GetResumes() uint64 {
+	if x != nil {
+		return x.Resumes
+	}
+	return 0
+}
+
+// The web requests that one warren-ingress process has sent to the tasks of a service during a
+// rollout. It replaces the earlier counts of this process.
+type RequestCounts struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ServiceId string                 `protobuf:"bytes,1,opt,name=service_id,json=serviceId,proto3" json:"service_id,omitempty"`
+	Rollout   *ComparedRollout       `protobuf:"bytes,2,opt,name=rollout,proto3" json:"rollout,omitempty"`
+	// A random number that identifies the process.
+	Process uint64           `protobuf:"fixed64,3,opt,name=process,proto3" json:"process,omitempty"`
+	Periods []*RequestPeriod `protobuf:"bytes,4,rep,name=periods,proto3" json:"periods,omitempty"`
+	// The requests of the old revision in the last minutes in which it had any.
+	Earlier *RequestTally `protobuf:"bytes,5,opt,name=earlier,proto3" json:"earlier,omitempty"`
+	// The last few requests of `earlier`. Only `requests` and `failed` are set.
+	Latest        *RequestTally `protobuf:"bytes,6,opt,name=latest,proto3" json:"latest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RequestCounts) Reset() {
 	*x = RequestCounts{}
-	mi := &file_warren_v1_comparison_proto_msgTypes[1]
+	mi := &file_warren_v1_comparison_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -131,7 +348,7 @@ func (x *RequestCounts) String() string {
 func (*RequestCounts) ProtoMessage() {}
 
 func (x *RequestCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_comparison_proto_msgTypes[1]
+	mi := &file_warren_v1_comparison_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -144,20 +361,249 @@ func (x *RequestCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestCounts.ProtoReflect.Descriptor instead.
 func (*RequestCounts) Descriptor() ([]byte, []int) {
-	return file_warren_v1_comparison_proto_rawDescGZIP(), []int{1}
+	return file_warren_v1_comparison_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RequestCounts) GetServiceId() string {
+	if x != nil {
+		return x.ServiceId
+	}
+	return ""
+}
+
+func (x *RequestCounts) GetRollout() *ComparedRollout {
+	if x != nil {
+		return x.Rollout
+	}
+	return nil
+}
+
+func (x *RequestCounts) GetProcess() uint64 {
+	if x != nil {
+		return x.Process
+	}
+	return 0
+}
+
+func (x *RequestCounts) GetPeriods() []*RequestPeriod {
+	if x != nil {
+		return x.Periods
+	}
+	return nil
+}
+
+func (x *RequestCounts) GetEarlier() *RequestTally {
+	if x != nil {
+		return x.Earlier
+	}
+	return nil
+}
+
+func (x *RequestCounts) GetLatest() *RequestTally {
+	if x != nil {
+		return x.Latest
+	}
+	return nil
+}
+
+// The requests that began while the new revision received a certain share of them.
+type RequestPeriod struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In percent, rounded. 100 only if the old revision received no requests.
+	Share         uint32        `protobuf:"varint,1,opt,name=share,proto3" json:"share,omitempty"`
+	New           *RequestTally `protobuf:"bytes,2,opt,name=new,proto3" json:"new,omitempty"`
+	Old           *RequestTally `protobuf:"bytes,3,opt,name=old,proto3" json:"old,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RequestPeriod) Reset() {
+	*x = RequestPeriod{}
+	mi := &file_warren_v1_comparison_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequestPeriod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequestPeriod) ProtoMessage() {}
+
+func (x *RequestPeriod) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_comparison_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequestPeriod.ProtoReflect.Descriptor instead.
+func (*RequestPeriod) Descriptor() ([]byte, []int) {
+	return file_warren_v1_comparison_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RequestPeriod) GetShare() uint32 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
+}
+
+func (x *RequestPeriod) GetNew() *RequestTally {
+	if x != nil {
+		return x.New
+	}
+	return nil
+}
+
+func (x *RequestPeriod) GetOld() *RequestTally {
+	if x != nil {
+		return x.Old
+	}
+	return nil
+}
+
+// The requests of one revision.
+type RequestTally struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Requests uint64                 `protobuf:"varint,1,opt,name=requests,proto3" json:"requests,omitempty"`
+	Failed   uint64                 `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"`
+	// How many of `requests` went to tasks in their first seconds. Only for the new revision.
+	Young uint64 `protobuf:"varint,3,opt,name=young,proto3" json:"young,omitempty"`
+	// How many of `failed` went to tasks that had only just started. Only for the new revision.
+	Excused uint64 `protobuf:"varint,4,opt,name=excused,proto3" json:"excused,omitempty"`
+	// The failed requests that are not excused, for the clients with the most of them. The key is a
+	// hash of the client's address, which is too short to identify the address.
+	Clients       map[uint32]uint64 `protobuf:"bytes,5,rep,name=clients,proto3" json:"clients,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RequestTally) Reset() {
+	*x = RequestTally{}
+	mi := &file_warren_v1_comparison_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequestTally) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequestTally) ProtoMessage() {}
+
+func (x *RequestTally) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_comparison_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequestTally.ProtoReflect.Descriptor instead.
+func (*RequestTally) Descriptor() ([]byte, []int) {
+	return file_warren_v1_comparison_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *RequestTally) GetRequests() uint64 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *RequestTally) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *RequestTally) GetYoung() uint64 {
+	if x != nil {
+		return x.Young
+	}
+	return 0
+}
+
+func (x *RequestTally) GetExcused() uint64 {
+	if x != nil {
+		return x.Excused
+	}
+	return 0
+}
+
+func (x *RequestTally) GetClients() map[uint32]uint64 {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
 }
 
 var File_warren_v1_comparison_proto protoreflect.FileDescriptor
 
 const file_warren_v1_comparison_proto_rawDesc = "" +
 	"\n" +
-	"\x1awarren/v1/comparison.proto\x12\twarren.v1\"\x13\n" +
-	"\x11RequestComparison\"\x0f\n" +
-	"\rRequestCounts*Z\n" +
+	"\x1awarren/v1/comparison.proto\x12\twarren.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdd\x02\n" +
+	"\x11RequestComparison\x124\n" +
+	"\arollout\x18\x01 \x01(\v2\x1a.warren.v1.ComparedRolloutR\arollout\x123\n" +
+	"\averdict\x18\x02 \x01(\x0e2\x19.warren.v1.RequestVerdictR\averdict\x12!\n" +
+	"\fnew_requests\x18\x03 \x01(\x04R\vnewRequests\x12\x1d\n" +
+	"\n" +
+	"new_failed\x18\x04 \x01(\x04R\tnewFailed\x12!\n" +
+	"\fold_requests\x18\x05 \x01(\x04R\voldRequests\x12\x1d\n" +
+	"\n" +
+	"old_failed\x18\x06 \x01(\x04R\toldFailed\x12\x18\n" +
+	"\aearlier\x18\a \x01(\bR\aearlier\x12?\n" +
+	"\rsuspect_since\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\fsuspectSince\"\x8a\x01\n" +
+	"\x0fComparedRollout\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\x04R\x02to\x129\n" +
+	"\n" +
+	"started_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\x12\x18\n" +
+	"\aresumes\x18\x04 \x01(\x04R\aresumes\"\x96\x02\n" +
+	"\rRequestCounts\x12\x1d\n" +
+	"\n" +
+	"service_id\x18\x01 \x01(\tR\tserviceId\x124\n" +
+	"\arollout\x18\x02 \x01(\v2\x1a.warren.v1.ComparedRolloutR\arollout\x12\x18\n" +
+	"\aprocess\x18\x03 \x01(\x06R\aprocess\x122\n" +
+	"\aperiods\x18\x04 \x03(\v2\x18.warren.v1.RequestPeriodR\aperiods\x121\n" +
+	"\aearlier\x18\x05 \x01(\v2\x17.warren.v1.RequestTallyR\aearlier\x12/\n" +
+	"\x06latest\x18\x06 \x01(\v2\x17.warren.v1.RequestTallyR\x06latest\"{\n" +
+	"\rRequestPeriod\x12\x14\n" +
+	"\x05share\x18\x01 \x01(\rR\x05share\x12)\n" +
+	"\x03new\x18\x02 \x01(\v2\x17.warren.v1.RequestTallyR\x03new\x12)\n" +
+	"\x03old\x18\x03 \x01(\v2\x17.warren.v1.RequestTallyR\x03old\"\xee\x01\n" +
+	"\fRequestTally\x12\x1a\n" +
+	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
+	"\x06failed\x18\x02 \x01(\x04R\x06failed\x12\x14\n" +
+	"\x05young\x18\x03 \x01(\x04R\x05young\x12\x18\n" +
+	"\aexcused\x18\x04 \x01(\x04R\aexcused\x12>\n" +
+	"\aclients\x18\x05 \x03(\v2$.warren.v1.RequestTally.ClientsEntryR\aclients\x1a:\n" +
+	"\fClientsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01*Z\n" +
 	"\fRequestCheck\x12\x1d\n" +
 	"\x19REQUEST_CHECK_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REQUEST_CHECK_ON\x10\x01\x12\x15\n" +
-	"\x11REQUEST_CHECK_OFF\x10\x02B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
+	"\x11REQUEST_CHECK_OFF\x10\x02*\xe7\x01\n" +
+	"\x0eRequestVerdict\x12\x1f\n" +
+	"\x1bREQUEST_VERDICT_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17REQUEST_VERDICT_TOO_FEW\x10\x01\x12\x1d\n" +
+	"\x19REQUEST_VERDICT_NOT_WORSE\x10\x02\x12\x1b\n" +
+	"\x17REQUEST_VERDICT_SUSPECT\x10\x03\x12\x19\n" +
+	"\x15REQUEST_VERDICT_WORSE\x10\x04\x12\x1f\n" +
+	"\x1bREQUEST_VERDICT_FEW_CLIENTS\x10\x05\x12\x1f\n" +
+	"\x1bREQUEST_VERDICT_OLD_FAILING\x10\x06B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
 
 var (
 	file_warren_v1_comparison_proto_rawDescOnce sync.Once
@@ -171,19 +617,36 @@ func file_warren_v1_comparison_proto_rawDescGZIP() []byte {
 	return file_warren_v1_comparison_proto_rawDescData
 }
 
-var file_warren_v1_comparison_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_warren_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_warren_v1_comparison_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_warren_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_warren_v1_comparison_proto_goTypes = []any{
-	(RequestCheck)(0),         // 0: warren.v1.RequestCheck
-	(*RequestComparison)(nil), // 1: warren.v1.RequestComparison
-	(*RequestCounts)(nil),     // 2: warren.v1.RequestCounts
+	(RequestCheck)(0),             // 0: warren.v1.RequestCheck
+	(RequestVerdict)(0),           // 1: warren.v1.RequestVerdict
+	(*RequestComparison)(nil),     // 2: warren.v1.RequestComparison
+	(*ComparedRollout)(nil),       // 3: warren.v1.ComparedRollout
+	(*RequestCounts)(nil),         // 4: warren.v1.RequestCounts
+	(*RequestPeriod)(nil),         // 5: warren.v1.RequestPeriod
+	(*RequestTally)(nil),          // 6: warren.v1.RequestTally
+	nil,                           // 7: warren.v1.RequestTally.ClientsEntry
+	(*timestamppb.Timestamp)(nil), // 8: google.protobuf.Timestamp
 }
 var file_warren_v1_comparison_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	3,  // 0: warren.v1.RequestComparison.rollout:type_name -> warren.v1.ComparedRollout
+	1,  // 1: warren.v1.RequestComparison.verdict:type_name -> warren.v1.RequestVerdict
+	8,  // 2: warren.v1.RequestComparison.suspect_since:type_name -> google.protobuf.Timestamp
+	8,  // 3: warren.v1.ComparedRollout.started_at:type_name -> google.protobuf.Timestamp
+	3,  // 4: warren.v1.RequestCounts.rollout:type_name -> warren.v1.ComparedRollout
+	5,  // 5: warren.v1.RequestCounts.periods:type_name -> warren.v1.RequestPeriod
+	6,  // 6: warren.v1.RequestCounts.earlier:type_name -> warren.v1.RequestTally
+	6,  // 7: warren.v1.RequestCounts.latest:type_name -> warren.v1.RequestTally
+	6,  // 8: warren.v1.RequestPeriod.new:type_name -> warren.v1.RequestTally
+	6,  // 9: warren.v1.RequestPeriod.old:type_name -> warren.v1.RequestTally
+	7,  // 10: warren.v1.RequestTally.clients:type_name -> warren.v1.RequestTally.ClientsEntry
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_comparison_proto_init() }
@@ -196,8 +659,8 @@ func file_warren_v1_comparison_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_comparison_proto_rawDesc), len(file_warren_v1_comparison_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   2,
+			NumEnums:      2,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

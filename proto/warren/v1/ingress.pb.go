@@ -31,6 +31,7 @@ type AttendIngressRequest struct {
 	//	*AttendIngressRequest_Access
 	//	*AttendIngressRequest_Certificates
 	//	*AttendIngressRequest_Renewed
+	//	*AttendIngressRequest_Requests
 	Message       isAttendIngressRequest_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -118,6 +119,15 @@ func (x *AttendIngressRequest) GetRenewed() *RenewedCertificate {
 	return nil
 }
 
+func (x *AttendIngressRequest) GetRequests() *RequestCounts {
+	if x != nil {
+		if x, ok := x.Message.(*AttendIngressRequest_Requests); ok {
+			return x.Requests
+		}
+	}
+	return nil
+}
+
 type isAttendIngressRequest_Message interface {
 	isAttendIngressRequest_Message()
 }
@@ -145,6 +155,11 @@ type AttendIngressRequest_Renewed struct {
 	Renewed *RenewedCertificate `protobuf:"bytes,5,opt,name=renewed,proto3,oneof"`
 }
 
+type AttendIngressRequest_Requests struct {
+	// Sent only for services with WebService.compared, when their counts have changed.
+	Requests *RequestCounts `protobuf:"bytes,6,opt,name=requests,proto3,oneof"`
+}
+
 func (*AttendIngressRequest_Hello) isAttendIngressRequest_Message() {}
 
 func (*AttendIngressRequest_Applied) isAttendIngressRequest_Message() {}
@@ -154,6 +169,8 @@ func (*AttendIngressRequest_Access) isAttendIngressRequest_Message() {}
 func (*AttendIngressRequest_Certificates) isAttendIngressRequest_Message() {}
 
 func (*AttendIngressRequest_Renewed) isAttendIngressRequest_Message() {}
+
+func (*AttendIngressRequest_Requests) isAttendIngressRequest_Message() {}
 
 type AttendIngressResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -499,7 +516,9 @@ type WebService struct {
 	Groups []*WebTaskGroup `protobuf:"bytes,4,rep,name=groups,proto3" json:"groups,omitempty"`
 	// Only for the dashboard: the CAs of the cluster, in DER. The tasks must be managers with a
 	// certificate from one of them.
-	ManagerRoots  [][]byte `protobuf:"bytes,5,rep,name=manager_roots,json=managerRoots,proto3" json:"manager_roots,omitempty"`
+	ManagerRoots [][]byte `protobuf:"bytes,5,rep,name=manager_roots,json=managerRoots,proto3" json:"manager_roots,omitempty"`
+	// The same as in ServiceFront.
+	Compared      *ComparedRollout `protobuf:"bytes,6,opt,name=compared,proto3" json:"compared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -565,6 +584,13 @@ func (x *WebService) GetGroups() []*WebTaskGroup {
 func (x *WebService) GetManagerRoots() [][]byte {
 	if x != nil {
 		return x.ManagerRoots
+	}
+	return nil
+}
+
+func (x *WebService) GetCompared() *ComparedRollout {
+	if x != nil {
+		return x.Compared
 	}
 	return nil
 }
@@ -636,7 +662,9 @@ type WebTask struct {
 	// For tasks of another revision that listen on other ports than the routes say: the port of the
 	// task for each such port of routes. The key 0 stands for routes without a port. The value 0
 	// means that the task receives no requests of these routes.
-	Ports         map[uint32]uint32 `protobuf:"bytes,6,rep,name=ports,proto3" json:"ports,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Ports map[uint32]uint32 `protobuf:"bytes,6,rep,name=ports,proto3" json:"ports,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// 0 if the agent does not know the revision yet.
+	Revision      uint64 `protobuf:"varint,7,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -711,6 +739,13 @@ func (x *WebTask) GetPorts() map[uint32]uint32 {
 		return x.Ports
 	}
 	return nil
+}
+
+func (x *WebTask) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
 }
 
 // A file that the ingress nodes of a cluster share: a certificate with its key, the account at a CA,
@@ -1177,13 +1212,14 @@ var File_warren_v1_ingress_proto protoreflect.FileDescriptor
 
 const file_warren_v1_ingress_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/ingress.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x16warren/v1/access.proto\x1a\x15warren/v1/route.proto\"\xc0\x02\n" +
+	"\x17warren/v1/ingress.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x16warren/v1/access.proto\x1a\x1awarren/v1/comparison.proto\x1a\x15warren/v1/route.proto\"\xf8\x02\n" +
 	"\x14AttendIngressRequest\x12/\n" +
 	"\x05hello\x18\x01 \x01(\v2\x17.warren.v1.IngressHelloH\x00R\x05hello\x124\n" +
 	"\aapplied\x18\x02 \x01(\v2\x18.warren.v1.AppliedUpdateH\x00R\aapplied\x120\n" +
 	"\x06access\x18\x03 \x01(\v2\x16.warren.v1.AccessLinesH\x00R\x06access\x12B\n" +
 	"\fcertificates\x18\x04 \x01(\v2\x1c.warren.v1.CertificateStatesH\x00R\fcertificates\x129\n" +
-	"\arenewed\x18\x05 \x01(\v2\x1d.warren.v1.RenewedCertificateH\x00R\arenewedB\x10\n" +
+	"\arenewed\x18\x05 \x01(\v2\x1d.warren.v1.RenewedCertificateH\x00R\arenewed\x126\n" +
+	"\brequests\x18\x06 \x01(\v2\x18.warren.v1.RequestCountsH\x00R\brequestsB\x10\n" +
 	"\amessage\x12\x05\xbaH\x02\b\x01\"\x8b\x01\n" +
 	"\x15AttendIngressResponse\x122\n" +
 	"\x06update\x18\x01 \x01(\v2\x18.warren.v1.IngressUpdateH\x00R\x06update\x123\n" +
@@ -1208,7 +1244,7 @@ const file_warren_v1_ingress_proto_rawDesc = "" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12'\n" +
 	"\x0ftrusted_proxies\x18\x04 \x03(\tR\x0etrustedProxies\x12%\n" +
 	"\x0ekey_generation\x18\x05 \x01(\x04R\rkeyGeneration\x123\n" +
-	"\tdashboard\x18\x06 \x01(\v2\x15.warren.v1.WebServiceR\tdashboard\"\xce\x01\n" +
+	"\tdashboard\x18\x06 \x01(\v2\x15.warren.v1.WebServiceR\tdashboard\"\x86\x02\n" +
 	"\n" +
 	"WebService\x12\x1d\n" +
 	"\n" +
@@ -1216,17 +1252,19 @@ const file_warren_v1_ingress_proto_rawDesc = "" +
 	"\fservice_name\x18\x02 \x01(\tR\vserviceName\x12(\n" +
 	"\x06routes\x18\x03 \x03(\v2\x10.warren.v1.RouteR\x06routes\x12/\n" +
 	"\x06groups\x18\x04 \x03(\v2\x17.warren.v1.WebTaskGroupR\x06groups\x12#\n" +
-	"\rmanager_roots\x18\x05 \x03(\fR\fmanagerRoots\"P\n" +
+	"\rmanager_roots\x18\x05 \x03(\fR\fmanagerRoots\x126\n" +
+	"\bcompared\x18\x06 \x01(\v2\x1a.warren.v1.ComparedRolloutR\bcompared\"P\n" +
 	"\fWebTaskGroup\x12\x16\n" +
 	"\x06weight\x18\x01 \x01(\rR\x06weight\x12(\n" +
-	"\x05tasks\x18\x02 \x03(\v2\x12.warren.v1.WebTaskR\x05tasks\"\x87\x02\n" +
+	"\x05tasks\x18\x02 \x03(\v2\x12.warren.v1.WebTaskR\x05tasks\"\xa3\x02\n" +
 	"\aWebTask\x12\x17\n" +
 	"\atask_id\x18\x01 \x01(\tR\x06taskId\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12!\n" +
 	"\fdefault_port\x18\x03 \x01(\rR\vdefaultPort\x12!\n" +
 	"\fclosed_ports\x18\x04 \x03(\rR\vclosedPorts\x12\x14\n" +
 	"\x05local\x18\x05 \x01(\bR\x05local\x123\n" +
-	"\x05ports\x18\x06 \x03(\v2\x1d.warren.v1.WebTask.PortsEntryR\x05ports\x1a8\n" +
+	"\x05ports\x18\x06 \x03(\v2\x1d.warren.v1.WebTask.PortsEntryR\x05ports\x12\x1a\n" +
+	"\brevision\x18\a \x01(\x04R\brevision\x1a8\n" +
 	"\n" +
 	"PortsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
@@ -1300,9 +1338,11 @@ var file_warren_v1_ingress_proto_goTypes = []any{
 	(*WriteSharedFileRequest)(nil),  // 15: warren.v1.WriteSharedFileRequest
 	(*WriteSharedFileResponse)(nil), // 16: warren.v1.WriteSharedFileResponse
 	nil,                             // 17: warren.v1.WebTask.PortsEntry
-	(*AcmeSettings)(nil),            // 18: warren.v1.AcmeSettings
-	(*Route)(nil),                   // 19: warren.v1.Route
-	(*CertificateState)(nil),        // 20: warren.v1.CertificateState
+	(*RequestCounts)(nil),           // 18: warren.v1.RequestCounts
+	(*AcmeSettings)(nil),            // 19: warren.v1.AcmeSettings
+	(*Route)(nil),                   // 20: warren.v1.Route
+	(*ComparedRollout)(nil),         // 21: warren.v1.ComparedRollout
+	(*CertificateState)(nil),        // 22: warren.v1.CertificateState
 }
 var file_warren_v1_ingress_proto_depIdxs = []int32{
 	2,  // 0: warren.v1.AttendIngressRequest.hello:type_name -> warren.v1.IngressHello
@@ -1310,29 +1350,31 @@ var file_warren_v1_ingress_proto_depIdxs = []int32{
 	10, // 2: warren.v1.AttendIngressRequest.access:type_name -> warren.v1.AccessLines
 	12, // 3: warren.v1.AttendIngressRequest.certificates:type_name -> warren.v1.CertificateStates
 	14, // 4: warren.v1.AttendIngressRequest.renewed:type_name -> warren.v1.RenewedCertificate
-	3,  // 5: warren.v1.AttendIngressResponse.update:type_name -> warren.v1.IngressUpdate
-	13, // 6: warren.v1.AttendIngressResponse.renew:type_name -> warren.v1.RenewCertificate
-	5,  // 7: warren.v1.IngressUpdate.services:type_name -> warren.v1.WebService
-	8,  // 8: warren.v1.IngressUpdate.files:type_name -> warren.v1.SharedFile
-	4,  // 9: warren.v1.IngressUpdate.settings:type_name -> warren.v1.IngressSettings
-	18, // 10: warren.v1.IngressSettings.acme:type_name -> warren.v1.AcmeSettings
-	5,  // 11: warren.v1.IngressSettings.dashboard:type_name -> warren.v1.WebService
-	19, // 12: warren.v1.WebService.routes:type_name -> warren.v1.Route
-	6,  // 13: warren.v1.WebService.groups:type_name -> warren.v1.WebTaskGroup
-	7,  // 14: warren.v1.WebTaskGroup.tasks:type_name -> warren.v1.WebTask
-	17, // 15: warren.v1.WebTask.ports:type_name -> warren.v1.WebTask.PortsEntry
-	11, // 16: warren.v1.AccessLines.lines:type_name -> warren.v1.AccessLine
-	20, // 17: warren.v1.CertificateStates.certificates:type_name -> warren.v1.CertificateState
-	20, // 18: warren.v1.RenewedCertificate.certificate:type_name -> warren.v1.CertificateState
-	0,  // 19: warren.v1.IngressService.AttendIngress:input_type -> warren.v1.AttendIngressRequest
-	15, // 20: warren.v1.IngressService.WriteSharedFile:input_type -> warren.v1.WriteSharedFileRequest
-	1,  // 21: warren.v1.IngressService.AttendIngress:output_type -> warren.v1.AttendIngressResponse
-	16, // 22: warren.v1.IngressService.WriteSharedFile:output_type -> warren.v1.WriteSharedFileResponse
-	21, // [21:23] is the sub-list for method output_type
-	19, // [19:21] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	18, // 5: warren.v1.AttendIngressRequest.requests:type_name -> warren.v1.RequestCounts
+	3,  // 6: warren.v1.AttendIngressResponse.update:type_name -> warren.v1.IngressUpdate
+	13, // 7: warren.v1.AttendIngressResponse.renew:type_name -> warren.v1.RenewCertificate
+	5,  // 8: warren.v1.IngressUpdate.services:type_name -> warren.v1.WebService
+	8,  // 9: warren.v1.IngressUpdate.files:type_name -> warren.v1.SharedFile
+	4,  // 10: warren.v1.IngressUpdate.settings:type_name -> warren.v1.IngressSettings
+	19, // 11: warren.v1.IngressSettings.acme:type_name -> warren.v1.AcmeSettings
+	5,  // 12: warren.v1.IngressSettings.dashboard:type_name -> warren.v1.WebService
+	20, // 13: warren.v1.WebService.routes:type_name -> warren.v1.Route
+	6,  // 14: warren.v1.WebService.groups:type_name -> warren.v1.WebTaskGroup
+	21, // 15: warren.v1.WebService.compared:type_name -> warren.v1.ComparedRollout
+	7,  // 16: warren.v1.WebTaskGroup.tasks:type_name -> warren.v1.WebTask
+	17, // 17: warren.v1.WebTask.ports:type_name -> warren.v1.WebTask.PortsEntry
+	11, // 18: warren.v1.AccessLines.lines:type_name -> warren.v1.AccessLine
+	22, // 19: warren.v1.CertificateStates.certificates:type_name -> warren.v1.CertificateState
+	22, // 20: warren.v1.RenewedCertificate.certificate:type_name -> warren.v1.CertificateState
+	0,  // 21: warren.v1.IngressService.AttendIngress:input_type -> warren.v1.AttendIngressRequest
+	15, // 22: warren.v1.IngressService.WriteSharedFile:input_type -> warren.v1.WriteSharedFileRequest
+	1,  // 23: warren.v1.IngressService.AttendIngress:output_type -> warren.v1.AttendIngressResponse
+	16, // 24: warren.v1.IngressService.WriteSharedFile:output_type -> warren.v1.WriteSharedFileResponse
+	23, // [23:25] is the sub-list for method output_type
+	21, // [21:23] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_ingress_proto_init() }
@@ -1341,6 +1383,7 @@ func file_warren_v1_ingress_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_comparison_proto_init()
 	file_warren_v1_route_proto_init()
 	file_warren_v1_ingress_proto_msgTypes[0].OneofWrappers = []any{
 		(*AttendIngressRequest_Hello)(nil),
@@ -1348,6 +1391,7 @@ func file_warren_v1_ingress_proto_init() {
 		(*AttendIngressRequest_Access)(nil),
 		(*AttendIngressRequest_Certificates)(nil),
 		(*AttendIngressRequest_Renewed)(nil),
+		(*AttendIngressRequest_Requests)(nil),
 	}
 	file_warren_v1_ingress_proto_msgTypes[1].OneofWrappers = []any{
 		(*AttendIngressResponse_Update)(nil),

@@ -6290,7 +6290,9 @@ type ServiceFront struct {
 	RevisionPorts []*RevisionPorts `protobuf:"bytes,10,rep,name=revision_ports,json=revisionPorts,proto3" json:"revision_ports,omitempty"`
 	// The name of the service's stack. Empty if it belongs to none. If a task of a stack looks up a
 	// name that several services have, the answer is the service of its own stack.
-	Stack         string `protobuf:"bytes,11,opt,name=stack,proto3" json:"stack,omitempty"`
+	Stack string `protobuf:"bytes,11,opt,name=stack,proto3" json:"stack,omitempty"`
+	// The rollout for which warren-ingress must report its requests. Unset if there is none.
+	Compared      *ComparedRollout `protobuf:"bytes,12,opt,name=compared,proto3" json:"compared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6400,6 +6402,13 @@ func (x *ServiceFront) GetStack() string {
 		return x.Stack
 	}
 	return ""
+}
+
+func (x *ServiceFront) GetCompared() *ComparedRollout {
+	if x != nil {
+		return x.Compared
+	}
+	return nil
 }
 
 // The percentage of a service's new connections that the tasks of one revision receive.
@@ -7105,7 +7114,7 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\bservices\x18\x04 \x03(\v2\x17.warren.v1.ServiceFrontR\bservices\x12)\n" +
 	"\x10removed_services\x18\x05 \x03(\tR\x0fremovedServices\x12-\n" +
 	"\x05tasks\x18\x06 \x03(\v2\x17.warren.v1.TaskEndpointR\x05tasks\x12#\n" +
-	"\rremoved_tasks\x18\a \x03(\tR\fremovedTasks\"\xf2\x03\n" +
+	"\rremoved_tasks\x18\a \x03(\tR\fremovedTasks\"\xaa\x04\n" +
 	"\fServiceFront\x12\x1d\n" +
 	"\n" +
 	"service_id\x18\x01 \x01(\tR\tserviceId\x12!\n" +
@@ -7120,7 +7129,8 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\x06routes\x18\t \x03(\v2\x10.warren.v1.RouteR\x06routes\x12?\n" +
 	"\x0erevision_ports\x18\n" +
 	" \x03(\v2\x18.warren.v1.RevisionPortsR\rrevisionPorts\x12\x14\n" +
-	"\x05stack\x18\v \x01(\tR\x05stack\"E\n" +
+	"\x05stack\x18\v \x01(\tR\x05stack\x126\n" +
+	"\bcompared\x18\f \x01(\v2\x1a.warren.v1.ComparedRolloutR\bcompared\"E\n" +
 	"\rRevisionShare\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\rR\apercent\"\xfb\x02\n" +
@@ -7301,7 +7311,8 @@ var file_warren_v1_session_proto_goTypes = []any{
 	(*PortSpec)(nil),                 // 123: warren.v1.PortSpec
 	(*Route)(nil),                    // 124: warren.v1.Route
 	(*RevisionPorts)(nil),            // 125: warren.v1.RevisionPorts
-	(*TaskPort)(nil),                 // 126: warren.v1.TaskPort
+	(*ComparedRollout)(nil),          // 126: warren.v1.ComparedRollout
+	(*TaskPort)(nil),                 // 127: warren.v1.TaskPort
 }
 var file_warren_v1_session_proto_depIdxs = []int32{
 	3,   // 0: warren.v1.AttendRequest.hello:type_name -> warren.v1.Hello
@@ -7429,23 +7440,24 @@ var file_warren_v1_session_proto_depIdxs = []int32{
 	121, // 122: warren.v1.ServiceFront.address_ports:type_name -> warren.v1.PublishedPort
 	124, // 123: warren.v1.ServiceFront.routes:type_name -> warren.v1.Route
 	125, // 124: warren.v1.ServiceFront.revision_ports:type_name -> warren.v1.RevisionPorts
-	126, // 125: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
-	99,  // 126: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
-	1,   // 127: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
-	63,  // 128: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
-	31,  // 129: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
-	21,  // 130: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
-	36,  // 131: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
-	2,   // 132: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
-	74,  // 133: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
-	32,  // 134: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
-	27,  // 135: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
-	37,  // 136: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
-	132, // [132:137] is the sub-list for method output_type
-	127, // [127:132] is the sub-list for method input_type
-	127, // [127:127] is the sub-list for extension type_name
-	127, // [127:127] is the sub-list for extension extendee
-	0,   // [0:127] is the sub-list for field type_name
+	126, // 125: warren.v1.ServiceFront.compared:type_name -> warren.v1.ComparedRollout
+	127, // 126: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
+	99,  // 127: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
+	1,   // 128: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
+	63,  // 129: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
+	31,  // 130: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
+	21,  // 131: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
+	36,  // 132: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
+	2,   // 133: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
+	74,  // 134: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
+	32,  // 135: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
+	27,  // 136: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
+	37,  // 137: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
+	133, // [133:138] is the sub-list for method output_type
+	128, // [128:133] is the sub-list for method input_type
+	128, // [128:128] is the sub-list for extension type_name
+	128, // [128:128] is the sub-list for extension extendee
+	0,   // [0:128] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_session_proto_init() }

@@ -4,20 +4,67 @@
 
 import type { GenEnum, GenFile, GenMessage } from "@bufbuild/protobuf/codegenv2";
 import { enumDesc, fileDesc, messageDesc } from "@bufbuild/protobuf/codegenv2";
+import type { Timestamp } from "@bufbuild/protobuf/wkt";
+import { file_google_protobuf_timestamp } from "@bufbuild/protobuf/wkt";
 import type { Message } from "@bufbuild/protobuf";
 
 /**
  * Describes the file warren/v1/comparison.proto.
  */
 export const file_warren_v1_comparison: GenFile = /*@__PURE__*/
-  fileDesc("Chp3YXJyZW4vdjEvY29tcGFyaXNvbi5wcm90bxIJd2FycmVuLnYxIhMKEVJlcXVlc3RDb21wYXJpc29uIg8KDVJlcXVlc3RDb3VudHMqWgoMUmVxdWVzdENoZWNrEh0KGVJFUVVFU1RfQ0hFQ0tfVU5TUEVDSUZJRUQQABIUChBSRVFVRVNUX0NIRUNLX09OEAESFQoRUkVRVUVTVF9DSEVDS19PRkYQAkIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM");
+  fileDesc("Chp3YXJyZW4vdjEvY29tcGFyaXNvbi5wcm90bxIJd2FycmVuLnYxIoQCChFSZXF1ZXN0Q29tcGFyaXNvbhIrCgdyb2xsb3V0GAEgASgLMhoud2FycmVuLnYxLkNvbXBhcmVkUm9sbG91dBIqCgd2ZXJkaWN0GAIgASgOMhkud2FycmVuLnYxLlJlcXVlc3RWZXJkaWN0EhQKDG5ld19yZXF1ZXN0cxgDIAEoBBISCgpuZXdfZmFpbGVkGAQgASgEEhQKDG9sZF9yZXF1ZXN0cxgFIAEoBBISCgpvbGRfZmFpbGVkGAYgASgEEg8KB2VhcmxpZXIYByABKAgSMQoNc3VzcGVjdF9zaW5jZRgIIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAibAoPQ29tcGFyZWRSb2xsb3V0EgwKBGZyb20YASABKAQSCgoCdG8YAiABKAQSLgoKc3RhcnRlZF9hdBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDwoHcmVzdW1lcxgEIAEoBCLfAQoNUmVxdWVzdENvdW50cxISCgpzZXJ2aWNlX2lkGAEgASgJEisKB3JvbGxvdXQYAiABKAsyGi53YXJyZW4udjEuQ29tcGFyZWRSb2xsb3V0Eg8KB3Byb2Nlc3MYAyABKAYSKQoHcGVyaW9kcxgEIAMoCzIYLndhcnJlbi52MS5SZXF1ZXN0UGVyaW9kEigKB2VhcmxpZXIYBSABKAsyFy53YXJyZW4udjEuUmVxdWVzdFRhbGx5EicKBmxhdGVzdBgGIAEoCzIXLndhcnJlbi52MS5SZXF1ZXN0VGFsbHkiagoNUmVxdWVzdFBlcmlvZBINCgVzaGFyZRgBIAEoDRIkCgNuZXcYAiABKAsyFy53YXJyZW4udjEuUmVxdWVzdFRhbGx5EiQKA29sZBgDIAEoCzIXLndhcnJlbi52MS5SZXF1ZXN0VGFsbHkitwEKDFJlcXVlc3RUYWxseRIQCghyZXF1ZXN0cxgBIAEoBBIOCgZmYWlsZWQYAiABKAQSDQoFeW91bmcYAyABKAQSDwoHZXhjdXNlZBgEIAEoBBI1CgdjbGllbnRzGAUgAygLMiQud2FycmVuLnYxLlJlcXVlc3RUYWxseS5DbGllbnRzRW50cnkaLgoMQ2xpZW50c0VudHJ5EgsKA2tleRgBIAEoDRINCgV2YWx1ZRgCIAEoBDoCOAEqWgoMUmVxdWVzdENoZWNrEh0KGVJFUVVFU1RfQ0hFQ0tfVU5TUEVDSUZJRUQQABIUChBSRVFVRVNUX0NIRUNLX09OEAESFQoRUkVRVUVTVF9DSEVDS19PRkYQAirnAQoOUmVxdWVzdFZlcmRpY3QSHwobUkVRVUVTVF9WRVJESUNUX1VOU1BFQ0lGSUVEEAASGwoXUkVRVUVTVF9WRVJESUNUX1RPT19GRVcQARIdChlSRVFVRVNUX1ZFUkRJQ1RfTk9UX1dPUlNFEAISGwoXUkVRVUVTVF9WRVJESUNUX1NVU1BFQ1QQAxIZChVSRVFVRVNUX1ZFUkRJQ1RfV09SU0UQBBIfChtSRVFVRVNUX1ZFUkRJQ1RfRkVXX0NMSUVOVFMQBRIfChtSRVFVRVNUX1ZFUkRJQ1RfT0xEX0ZBSUxJTkcQBkIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_timestamp]);
 
 /**
- * How many web requests have failed with the new and with the old revision during a rollout.
+ * How many web requests have failed with the new and with the old revision during a rollout. The
+ * numbers are those of the moment in which the leader has last written the comparison.
  *
  * @generated from message warren.v1.RequestComparison
  */
 export type RequestComparison = Message<"warren.v1.RequestComparison"> & {
+  /**
+   * @generated from field: warren.v1.ComparedRollout rollout = 1;
+   */
+  rollout?: ComparedRollout | undefined;
+
+  /**
+   * @generated from field: warren.v1.RequestVerdict verdict = 2;
+   */
+  verdict: RequestVerdict;
+
+  /**
+   * @generated from field: uint64 new_requests = 3;
+   */
+  newRequests: bigint;
+
+  /**
+   * @generated from field: uint64 new_failed = 4;
+   */
+  newFailed: bigint;
+
+  /**
+   * @generated from field: uint64 old_requests = 5;
+   */
+  oldRequests: bigint;
+
+  /**
+   * @generated from field: uint64 old_failed = 6;
+   */
+  oldFailed: bigint;
+
+  /**
+   * The numbers of the old revision are those of its last minutes, because the revisions have not
+   * answered enough requests at the same time.
+   *
+   * @generated from field: bool earlier = 7;
+   */
+  earlier: boolean;
+
+  /**
+   * When the verdict was REQUEST_VERDICT_SUSPECT for the first time in this rollout.
+   *
+   * @generated from field: google.protobuf.Timestamp suspect_since = 8;
+   */
+  suspectSince?: Timestamp | undefined;
 };
 
 /**
@@ -28,11 +75,82 @@ export const RequestComparisonSchema: GenMessage<RequestComparison> = /*@__PURE_
   messageDesc(file_warren_v1_comparison, 0);
 
 /**
- * The web requests that an ingress node has sent to tasks.
+ * Identifies a rollout whose requests are compared. The fields are those of Rollout. So the counts
+ * start again when a user resumes the rollout.
+ *
+ * @generated from message warren.v1.ComparedRollout
+ */
+export type ComparedRollout = Message<"warren.v1.ComparedRollout"> & {
+  /**
+   * @generated from field: uint64 from = 1;
+   */
+  from: bigint;
+
+  /**
+   * @generated from field: uint64 to = 2;
+   */
+  to: bigint;
+
+  /**
+   * @generated from field: google.protobuf.Timestamp started_at = 3;
+   */
+  startedAt?: Timestamp | undefined;
+
+  /**
+   * @generated from field: uint64 resumes = 4;
+   */
+  resumes: bigint;
+};
+
+/**
+ * Describes the message warren.v1.ComparedRollout.
+ * Use `create(ComparedRolloutSchema)` to create a new message.
+ */
+export const ComparedRolloutSchema: GenMessage<ComparedRollout> = /*@__PURE__*/
+  messageDesc(file_warren_v1_comparison, 1);
+
+/**
+ * The web requests that one warren-ingress process has sent to the tasks of a service during a
+ * rollout. It replaces the earlier counts of this process.
  *
  * @generated from message warren.v1.RequestCounts
  */
 export type RequestCounts = Message<"warren.v1.RequestCounts"> & {
+  /**
+   * @generated from field: string service_id = 1;
+   */
+  serviceId: string;
+
+  /**
+   * @generated from field: warren.v1.ComparedRollout rollout = 2;
+   */
+  rollout?: ComparedRollout | undefined;
+
+  /**
+   * A random number that identifies the process.
+   *
+   * @generated from field: fixed64 process = 3;
+   */
+  process: bigint;
+
+  /**
+   * @generated from field: repeated warren.v1.RequestPeriod periods = 4;
+   */
+  periods: RequestPeriod[];
+
+  /**
+   * The requests of the old revision in the last minutes in which it had any.
+   *
+   * @generated from field: warren.v1.RequestTally earlier = 5;
+   */
+  earlier?: RequestTally | undefined;
+
+  /**
+   * The last few requests of `earlier`. Only `requests` and `failed` are set.
+   *
+   * @generated from field: warren.v1.RequestTally latest = 6;
+   */
+  latest?: RequestTally | undefined;
 };
 
 /**
@@ -40,7 +158,84 @@ export type RequestCounts = Message<"warren.v1.RequestCounts"> & {
  * Use `create(RequestCountsSchema)` to create a new message.
  */
 export const RequestCountsSchema: GenMessage<RequestCounts> = /*@__PURE__*/
-  messageDesc(file_warren_v1_comparison, 1);
+  messageDesc(file_warren_v1_comparison, 2);
+
+/**
+ * The requests that began while the new revision received a certain share of them.
+ *
+ * @generated from message warren.v1.RequestPeriod
+ */
+export type RequestPeriod = Message<"warren.v1.RequestPeriod"> & {
+  /**
+   * In percent, rounded. 100 only if the old revision received no requests.
+   *
+   * @generated from field: uint32 share = 1;
+   */
+  share: number;
+
+  /**
+   * @generated from field: warren.v1.RequestTally new = 2;
+   */
+  new?: RequestTally | undefined;
+
+  /**
+   * @generated from field: warren.v1.RequestTally old = 3;
+   */
+  old?: RequestTally | undefined;
+};
+
+/**
+ * Describes the message warren.v1.RequestPeriod.
+ * Use `create(RequestPeriodSchema)` to create a new message.
+ */
+export const RequestPeriodSchema: GenMessage<RequestPeriod> = /*@__PURE__*/
+  messageDesc(file_warren_v1_comparison, 3);
+
+/**
+ * The requests of one revision.
+ *
+ * @generated from message warren.v1.RequestTally
+ */
+export type RequestTally = Message<"warren.v1.RequestTally"> & {
+  /**
+   * @generated from field: uint64 requests = 1;
+   */
+  requests: bigint;
+
+  /**
+   * @generated from field: uint64 failed = 2;
+   */
+  failed: bigint;
+
+  /**
+   * How many of `requests` went to tasks in their first seconds. Only for the new revision.
+   *
+   * @generated from field: uint64 young = 3;
+   */
+  young: bigint;
+
+  /**
+   * How many of `failed` went to tasks that had only just started. Only for the new revision.
+   *
+   * @generated from field: uint64 excused = 4;
+   */
+  excused: bigint;
+
+  /**
+   * The failed requests that are not excused, for the clients with the most of them. The key is a
+   * hash of the client's address, which is too short to identify the address.
+   *
+   * @generated from field: map<uint32, uint64> clients = 5;
+   */
+  clients: { [key: number]: bigint };
+};
+
+/**
+ * Describes the message warren.v1.RequestTally.
+ * Use `create(RequestTallySchema)` to create a new message.
+ */
+export const RequestTallySchema: GenMessage<RequestTally> = /*@__PURE__*/
+  messageDesc(file_warren_v1_comparison, 4);
 
 /**
  * Whether web requests decide about a rollout.
@@ -73,4 +268,63 @@ export enum RequestCheck {
  */
 export const RequestCheckSchema: GenEnum<RequestCheck> = /*@__PURE__*/
   enumDesc(file_warren_v1_comparison, 0);
+
+/**
+ * @generated from enum warren.v1.RequestVerdict
+ */
+export enum RequestVerdict {
+  /**
+   * @generated from enum value: REQUEST_VERDICT_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * One of the revisions has answered too few requests for a comparison.
+   *
+   * @generated from enum value: REQUEST_VERDICT_TOO_FEW = 1;
+   */
+  TOO_FEW = 1,
+
+  /**
+   * The new revision is not clearly worse.
+   *
+   * @generated from enum value: REQUEST_VERDICT_NOT_WORSE = 2;
+   */
+  NOT_WORSE = 2,
+
+  /**
+   * The new revision seems worse, but this may be chance. The rollout waits a limited time for more
+   * requests.
+   *
+   * @generated from enum value: REQUEST_VERDICT_SUSPECT = 3;
+   */
+  SUSPECT = 3,
+
+  /**
+   * The new revision is clearly worse. This verdict is final.
+   *
+   * @generated from enum value: REQUEST_VERDICT_WORSE = 4;
+   */
+  WORSE = 4,
+
+  /**
+   * More requests fail with the new revision, but nearly all of them come from one or two clients.
+   *
+   * @generated from enum value: REQUEST_VERDICT_FEW_CLIENTS = 5;
+   */
+  FEW_CLIENTS = 5,
+
+  /**
+   * The old revision had begun to fail just before the new one replaced it.
+   *
+   * @generated from enum value: REQUEST_VERDICT_OLD_FAILING = 6;
+   */
+  OLD_FAILING = 6,
+}
+
+/**
+ * Describes the enum warren.v1.RequestVerdict.
+ */
+export const RequestVerdictSchema: GenEnum<RequestVerdict> = /*@__PURE__*/
+  enumDesc(file_warren_v1_comparison, 1);
 
