@@ -600,7 +600,7 @@ type Step struct {
 	// container: see Mount.step and SecretUse.step.
 	Container *ContainerSpec `protobuf:"bytes,1,opt,name=container,proto3" json:"container,omitempty"`
 	// The fields of the task's container that the step does not inherit, such as read_only.
-	Reset_ []string `protobuf:"bytes,2,rep,name=reset,proto3" json:"reset,omitempty"`
+	NotInherited []string `protobuf:"bytes,2,rep,name=not_inherited,json=notInherited,proto3" json:"not_inherited,omitempty"`
 	// Unset: the limits of the task.
 	Limits *Resources `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
 	// Unspecified: the network of the task.
@@ -648,9 +648,9 @@ func (x *Step) GetContainer() *ContainerSpec {
 	return nil
 }
 
-func (x *Step) GetReset_() []string {
+func (x *Step) GetNotInherited() []string {
 	if x != nil {
-		return x.Reset_
+		return x.NotInherited
 	}
 	return nil
 }
@@ -1807,10 +1807,10 @@ const file_warren_v1_container_proto_rawDesc = "" +
 	"\tpre_start\x18\v \x03(\v2\x0f.warren.v1.StepB\b\xbaH\x05\x92\x01\x02\x10 R\bpreStart\x128\n" +
 	"\n" +
 	"post_start\x18\f \x03(\v2\x0f.warren.v1.HookB\b\xbaH\x05\x92\x01\x02\x10 R\tpostStart\x124\n" +
-	"\bpre_stop\x18\r \x03(\v2\x0f.warren.v1.HookB\b\xbaH\x05\x92\x01\x02\x10 R\apreStop\"\xef\x01\n" +
+	"\bpre_stop\x18\r \x03(\v2\x0f.warren.v1.HookB\b\xbaH\x05\x92\x01\x02\x10 R\apreStop\"\xfe\x01\n" +
 	"\x04Step\x126\n" +
-	"\tcontainer\x18\x01 \x01(\v2\x18.warren.v1.ContainerSpecR\tcontainer\x12$\n" +
-	"\x05reset\x18\x02 \x03(\tB\x0e\xbaH\v\x92\x01\b\x10@\"\x04r\x02\x18@R\x05reset\x12,\n" +
+	"\tcontainer\x18\x01 \x01(\v2\x18.warren.v1.ContainerSpecR\tcontainer\x123\n" +
+	"\rnot_inherited\x18\x02 \x03(\tB\x0e\xbaH\v\x92\x01\b\x10@\"\x04r\x02\x18@R\fnotInherited\x12,\n" +
 	"\x06limits\x18\x03 \x01(\v2\x14.warren.v1.ResourcesR\x06limits\x12:\n" +
 	"\anetwork\x18\x04 \x01(\x0e2\x16.warren.v1.NetworkModeB\b\xbaH\x05\x82\x01\x02\x10\x01R\anetwork\x12\x1f\n" +
 	"\vper_replica\x18\x05 \x01(\bR\n" +
