@@ -1523,7 +1523,17 @@ type ServiceImage struct {
 	// Which newer images are installed automatically.
 	AutoUpdate *AutoUpdate `protobuf:"bytes,6,opt,name=auto_update,json=autoUpdate,proto3" json:"auto_update,omitempty"`
 	// The images in `newer` that automatic updates do not install again.
-	Failed        []*FailedImage `protobuf:"bytes,7,rep,name=failed,proto3" json:"failed,omitempty"`
+	Failed []*FailedImage `protobuf:"bytes,7,rep,name=failed,proto3" json:"failed,omitempty"`
+	// `problem` does not mean that the check has failed: the image has no tag, or only its versions
+	// cannot be compared.
+	Partial bool `protobuf:"varint,8,opt,name=partial,proto3" json:"partial,omitempty"`
+	// Newer tags that automatic updates never install: those with another version in their suffix, such
+	// as 1.27.3-alpine3.21 for 1.27.3-alpine3.20, and dates of a later year.
+	OtherTags []string `protobuf:"bytes,9,rep,name=other_tags,json=otherTags,proto3" json:"other_tags,omitempty"`
+	// Images with a higher version that are skipped, because they were built long before the service's.
+	Skipped []*NewerImage `protobuf:"bytes,10,rep,name=skipped,proto3" json:"skipped,omitempty"`
+	// Why automatic updates install none of the images in `newer` now.
+	Obstacle      *UpdateObstacle `protobuf:"bytes,11,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1603,6 +1613,34 @@ func (x *ServiceImage) GetAutoUpdate() *AutoUpdate {
 func (x *ServiceImage) GetFailed() []*FailedImage {
 	if x != nil {
 		return x.Failed
+	}
+	return nil
+}
+
+func (x *ServiceImage) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
+func (x *ServiceImage) GetOtherTags() []string {
+	if x != nil {
+		return x.OtherTags
+	}
+	return nil
+}
+
+func (x *ServiceImage) GetSkipped() []*NewerImage {
+	if x != nil {
+		return x.Skipped
+	}
+	return nil
+}
+
+func (x *ServiceImage) GetObstacle() *UpdateObstacle {
+	if x != nil {
+		return x.Obstacle
 	}
 	return nil
 }
@@ -1743,7 +1781,7 @@ const file_warren_v1_image_proto_rawDesc = "" +
 	"\x16ListNewerImagesRequest\x12.\n" +
 	"\bservices\x18\x01 \x03(\tB\x12\xbaH\x0f\x92\x01\f\x10\xe8\a\"\ar\x05\x10\x01\x18\x80\x02R\bservices\"N\n" +
 	"\x17ListNewerImagesResponse\x123\n" +
-	"\bservices\x18\x01 \x03(\v2\x17.warren.v1.ServiceImageR\bservices\"\xa8\x02\n" +
+	"\bservices\x18\x01 \x03(\v2\x17.warren.v1.ServiceImageR\bservices\"\xc9\x03\n" +
 	"\fServiceImage\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\tR\x05image\x12+\n" +
@@ -1753,7 +1791,13 @@ const file_warren_v1_image_proto_rawDesc = "" +
 	"\aproblem\x18\x05 \x01(\tR\aproblem\x126\n" +
 	"\vauto_update\x18\x06 \x01(\v2\x15.warren.v1.AutoUpdateR\n" +
 	"autoUpdate\x12.\n" +
-	"\x06failed\x18\a \x03(\v2\x16.warren.v1.FailedImageR\x06failed2\x98\a\n" +
+	"\x06failed\x18\a \x03(\v2\x16.warren.v1.FailedImageR\x06failed\x12\x18\n" +
+	"\apartial\x18\b \x01(\bR\apartial\x12\x1d\n" +
+	"\n" +
+	"other_tags\x18\t \x03(\tR\totherTags\x12/\n" +
+	"\askipped\x18\n" +
+	" \x03(\v2\x15.warren.v1.NewerImageR\askipped\x125\n" +
+	"\bobstacle\x18\v \x01(\v2\x19.warren.v1.UpdateObstacleR\bobstacle2\x98\a\n" +
 	"\fImageService\x12Y\n" +
 	"\fResolveImage\x12\x1e.warren.v1.ResolveImageRequest\x1a\x1f.warren.v1.ResolveImageResponse\"\bʥ\x19\x04\n" +
 	"\x02\x02\x03\x12g\n" +
@@ -1825,6 +1869,7 @@ var file_warren_v1_image_proto_goTypes = []any{
 	(*NewerImage)(nil),              // 28: warren.v1.NewerImage
 	(*AutoUpdate)(nil),              // 29: warren.v1.AutoUpdate
 	(*FailedImage)(nil),             // 30: warren.v1.FailedImage
+	(*UpdateObstacle)(nil),          // 31: warren.v1.UpdateObstacle
 }
 var file_warren_v1_image_proto_depIdxs = []int32{
 	25, // 0: warren.v1.Image.meta:type_name -> warren.v1.Meta
@@ -1844,31 +1889,33 @@ var file_warren_v1_image_proto_depIdxs = []int32{
 	26, // 14: warren.v1.ServiceImage.checked_at:type_name -> google.protobuf.Timestamp
 	29, // 15: warren.v1.ServiceImage.auto_update:type_name -> warren.v1.AutoUpdate
 	30, // 16: warren.v1.ServiceImage.failed:type_name -> warren.v1.FailedImage
-	20, // 17: warren.v1.ImageService.ResolveImage:input_type -> warren.v1.ResolveImageRequest
-	22, // 18: warren.v1.ImageService.ListNewerImages:input_type -> warren.v1.ListNewerImagesRequest
-	3,  // 19: warren.v1.ImageService.ListImages:input_type -> warren.v1.ListImagesRequest
-	5,  // 20: warren.v1.ImageService.GetImage:input_type -> warren.v1.GetImageRequest
-	7,  // 21: warren.v1.ImageService.DeleteImage:input_type -> warren.v1.DeleteImageRequest
-	9,  // 22: warren.v1.ImageService.CheckBlobs:input_type -> warren.v1.CheckBlobsRequest
-	11, // 23: warren.v1.ImageService.GetUpload:input_type -> warren.v1.GetUploadRequest
-	13, // 24: warren.v1.ImageService.UploadBlob:input_type -> warren.v1.UploadBlobRequest
-	16, // 25: warren.v1.ImageService.ReadBlob:input_type -> warren.v1.ReadBlobRequest
-	18, // 26: warren.v1.ImageService.PushManifest:input_type -> warren.v1.PushManifestRequest
-	21, // 27: warren.v1.ImageService.ResolveImage:output_type -> warren.v1.ResolveImageResponse
-	23, // 28: warren.v1.ImageService.ListNewerImages:output_type -> warren.v1.ListNewerImagesResponse
-	4,  // 29: warren.v1.ImageService.ListImages:output_type -> warren.v1.ListImagesResponse
-	6,  // 30: warren.v1.ImageService.GetImage:output_type -> warren.v1.GetImageResponse
-	8,  // 31: warren.v1.ImageService.DeleteImage:output_type -> warren.v1.DeleteImageResponse
-	10, // 32: warren.v1.ImageService.CheckBlobs:output_type -> warren.v1.CheckBlobsResponse
-	12, // 33: warren.v1.ImageService.GetUpload:output_type -> warren.v1.GetUploadResponse
-	15, // 34: warren.v1.ImageService.UploadBlob:output_type -> warren.v1.UploadBlobResponse
-	17, // 35: warren.v1.ImageService.ReadBlob:output_type -> warren.v1.ReadBlobResponse
-	19, // 36: warren.v1.ImageService.PushManifest:output_type -> warren.v1.PushManifestResponse
-	27, // [27:37] is the sub-list for method output_type
-	17, // [17:27] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	28, // 17: warren.v1.ServiceImage.skipped:type_name -> warren.v1.NewerImage
+	31, // 18: warren.v1.ServiceImage.obstacle:type_name -> warren.v1.UpdateObstacle
+	20, // 19: warren.v1.ImageService.ResolveImage:input_type -> warren.v1.ResolveImageRequest
+	22, // 20: warren.v1.ImageService.ListNewerImages:input_type -> warren.v1.ListNewerImagesRequest
+	3,  // 21: warren.v1.ImageService.ListImages:input_type -> warren.v1.ListImagesRequest
+	5,  // 22: warren.v1.ImageService.GetImage:input_type -> warren.v1.GetImageRequest
+	7,  // 23: warren.v1.ImageService.DeleteImage:input_type -> warren.v1.DeleteImageRequest
+	9,  // 24: warren.v1.ImageService.CheckBlobs:input_type -> warren.v1.CheckBlobsRequest
+	11, // 25: warren.v1.ImageService.GetUpload:input_type -> warren.v1.GetUploadRequest
+	13, // 26: warren.v1.ImageService.UploadBlob:input_type -> warren.v1.UploadBlobRequest
+	16, // 27: warren.v1.ImageService.ReadBlob:input_type -> warren.v1.ReadBlobRequest
+	18, // 28: warren.v1.ImageService.PushManifest:input_type -> warren.v1.PushManifestRequest
+	21, // 29: warren.v1.ImageService.ResolveImage:output_type -> warren.v1.ResolveImageResponse
+	23, // 30: warren.v1.ImageService.ListNewerImages:output_type -> warren.v1.ListNewerImagesResponse
+	4,  // 31: warren.v1.ImageService.ListImages:output_type -> warren.v1.ListImagesResponse
+	6,  // 32: warren.v1.ImageService.GetImage:output_type -> warren.v1.GetImageResponse
+	8,  // 33: warren.v1.ImageService.DeleteImage:output_type -> warren.v1.DeleteImageResponse
+	10, // 34: warren.v1.ImageService.CheckBlobs:output_type -> warren.v1.CheckBlobsResponse
+	12, // 35: warren.v1.ImageService.GetUpload:output_type -> warren.v1.GetUploadResponse
+	15, // 36: warren.v1.ImageService.UploadBlob:output_type -> warren.v1.UploadBlobResponse
+	17, // 37: warren.v1.ImageService.ReadBlob:output_type -> warren.v1.ReadBlobResponse
+	19, // 38: warren.v1.ImageService.PushManifest:output_type -> warren.v1.PushManifestResponse
+	29, // [29:39] is the sub-list for method output_type
+	19, // [19:29] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_image_proto_init() }

@@ -24,6 +24,105 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type UpdateObstacleCode int32
+
+const (
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_UNSPECIFIED UpdateObstacleCode = 0
+	// The registry does not answer, or answers with an error.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_REGISTRY_FAILED UpdateObstacleCode = 1
+	// The cluster has no login that can read the image.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_DENIED UpdateObstacleCode = 2
+	// The registry does not have the image's tag.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_TAG_MISSING UpdateObstacleCode = 3
+	// The registry does not list its tags, so only new builds of the same tag are found.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_TAGS_NOT_LISTED UpdateObstacleCode = 4
+	// The tag has no version that can be compared, so only new builds of the same tag are found.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_TAG_NOT_COMPARABLE UpdateObstacleCode = 5
+	// See AutoUpdate.pinned_image.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_PINNED UpdateObstacleCode = 6
+	// The image has not reached the minimum age.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_MIN_AGE UpdateObstacleCode = 7
+	// The window is closed.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_WINDOW UpdateObstacleCode = 8
+	// A service in depends_on must get its newer image first, or meet its condition.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_AWAITS_SERVICE UpdateObstacleCode = 9
+	// The newer image of a service in depends_on has failed.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_DEPENDENCY_FAILED UpdateObstacleCode = 10
+	// A migration has the same repository, but its automatic updates are off or do not allow the image.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_MIGRATION_NOT_UPDATED UpdateObstacleCode = 11
+	// The image does not exist for the platform of a node on which the service runs.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_PLATFORM_MISSING UpdateObstacleCode = 12
+	// The image is in ImageUpdates.failed.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_IMAGE_FAILED UpdateObstacleCode = 13
+	// Each newer image is deleted before it reaches the minimum age.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_IMAGES_DELETED UpdateObstacleCode = 14
+)
+
+// Enum value maps for UpdateObstacleCode.
+var (
+	UpdateObstacleCode_name = map[int32]string{
+		0:  "UPDATE_OBSTACLE_CODE_UNSPECIFIED",
+		1:  "UPDATE_OBSTACLE_CODE_REGISTRY_FAILED",
+		2:  "UPDATE_OBSTACLE_CODE_DENIED",
+		3:  "UPDATE_OBSTACLE_CODE_TAG_MISSING",
+		4:  "UPDATE_OBSTACLE_CODE_TAGS_NOT_LISTED",
+		5:  "UPDATE_OBSTACLE_CODE_TAG_NOT_COMPARABLE",
+		6:  "UPDATE_OBSTACLE_CODE_PINNED",
+		7:  "UPDATE_OBSTACLE_CODE_MIN_AGE",
+		8:  "UPDATE_OBSTACLE_CODE_WINDOW",
+		9:  "UPDATE_OBSTACLE_CODE_AWAITS_SERVICE",
+		10: "UPDATE_OBSTACLE_CODE_DEPENDENCY_FAILED",
+		11: "UPDATE_OBSTACLE_CODE_MIGRATION_NOT_UPDATED",
+		12: "UPDATE_OBSTACLE_CODE_PLATFORM_MISSING",
+		13: "UPDATE_OBSTACLE_CODE_IMAGE_FAILED",
+		14: "UPDATE_OBSTACLE_CODE_IMAGES_DELETED",
+	}
+	UpdateObstacleCode_value = map[string]int32{
+		"UPDATE_OBSTACLE_CODE_UNSPECIFIED":           0,
+		"UPDATE_OBSTACLE_CODE_REGISTRY_FAILED":       1,
+		"UPDATE_OBSTACLE_CODE_DENIED":                2,
+		"UPDATE_OBSTACLE_CODE_TAG_MISSING":           3,
+		"UPDATE_OBSTACLE_CODE_TAGS_NOT_LISTED":       4,
+		"UPDATE_OBSTACLE_CODE_TAG_NOT_COMPARABLE":    5,
+		"UPDATE_OBSTACLE_CODE_PINNED":                6,
+		"UPDATE_OBSTACLE_CODE_MIN_AGE":               7,
+		"UPDATE_OBSTACLE_CODE_WINDOW":                8,
+		"UPDATE_OBSTACLE_CODE_AWAITS_SERVICE":        9,
+		"UPDATE_OBSTACLE_CODE_DEPENDENCY_FAILED":     10,
+		"UPDATE_OBSTACLE_CODE_MIGRATION_NOT_UPDATED": 11,
+		"UPDATE_OBSTACLE_CODE_PLATFORM_MISSING":      12,
+		"UPDATE_OBSTACLE_CODE_IMAGE_FAILED":          13,
+		"UPDATE_OBSTACLE_CODE_IMAGES_DELETED":        14,
+	}
+)
+
+func (x UpdateObstacleCode) Enum() *UpdateObstacleCode {
+	p := new(UpdateObstacleCode)
+	*p = x
+	return p
+}
+
+func (x UpdateObstacleCode) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (UpdateObstacleCode) Descriptor() protoreflect.EnumDescriptor {
+	return file_warren_v1_service_proto_enumTypes[0].Descriptor()
+}
+
+func (UpdateObstacleCode) Type() protoreflect.EnumType {
+	return &file_warren_v1_service_proto_enumTypes[0]
+}
+
+func (x UpdateObstacleCode) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use UpdateObstacleCode.Descriptor instead.
+func (UpdateObstacleCode) EnumDescriptor() ([]byte, []int) {
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{0}
+}
+
 type RolloutState int32
 
 const (
@@ -72,11 +171,11 @@ func (x RolloutState) String() string {
 }
 
 func (RolloutState) Descriptor() protoreflect.EnumDescriptor {
-	return file_warren_v1_service_proto_enumTypes[0].Descriptor()
+	return file_warren_v1_service_proto_enumTypes[1].Descriptor()
 }
 
 func (RolloutState) Type() protoreflect.EnumType {
-	return &file_warren_v1_service_proto_enumTypes[0]
+	return &file_warren_v1_service_proto_enumTypes[1]
 }
 
 func (x RolloutState) Number() protoreflect.EnumNumber {
@@ -85,7 +184,7 @@ func (x RolloutState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutState.Descriptor instead.
 func (RolloutState) EnumDescriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{0}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{1}
 }
 
 type AutoUpdateLevel int32
@@ -131,11 +230,11 @@ func (x AutoUpdateLevel) String() string {
 }
 
 func (AutoUpdateLevel) Descriptor() protoreflect.EnumDescriptor {
-	return file_warren_v1_service_proto_enumTypes[1].Descriptor()
+	return file_warren_v1_service_proto_enumTypes[2].Descriptor()
 }
 
 func (AutoUpdateLevel) Type() protoreflect.EnumType {
-	return &file_warren_v1_service_proto_enumTypes[1]
+	return &file_warren_v1_service_proto_enumTypes[2]
 }
 
 func (x AutoUpdateLevel) Number() protoreflect.EnumNumber {
@@ -144,7 +243,7 @@ func (x AutoUpdateLevel) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AutoUpdateLevel.Descriptor instead.
 func (AutoUpdateLevel) EnumDescriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{1}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{2}
 }
 
 type NodeLossAction int32
@@ -185,11 +284,11 @@ func (x NodeLossAction) String() string {
 }
 
 func (NodeLossAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_warren_v1_service_proto_enumTypes[2].Descriptor()
+	return file_warren_v1_service_proto_enumTypes[3].Descriptor()
 }
 
 func (NodeLossAction) Type() protoreflect.EnumType {
-	return &file_warren_v1_service_proto_enumTypes[2]
+	return &file_warren_v1_service_proto_enumTypes[3]
 }
 
 func (x NodeLossAction) Number() protoreflect.EnumNumber {
@@ -198,7 +297,7 @@ func (x NodeLossAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeLossAction.Descriptor instead.
 func (NodeLossAction) EnumDescriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{2}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{3}
 }
 
 type EndpointMode int32
@@ -238,11 +337,11 @@ func (x EndpointMode) String() string {
 }
 
 func (EndpointMode) Descriptor() protoreflect.EnumDescriptor {
-	return file_warren_v1_service_proto_enumTypes[3].Descriptor()
+	return file_warren_v1_service_proto_enumTypes[4].Descriptor()
 }
 
 func (EndpointMode) Type() protoreflect.EnumType {
-	return &file_warren_v1_service_proto_enumTypes[3]
+	return &file_warren_v1_service_proto_enumTypes[4]
 }
 
 func (x EndpointMode) Number() protoreflect.EnumNumber {
@@ -251,7 +350,7 @@ func (x EndpointMode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointMode.Descriptor instead.
 func (EndpointMode) EnumDescriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{3}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{4}
 }
 
 type FailureAction int32
@@ -294,11 +393,11 @@ func (x FailureAction) String() string {
 }
 
 func (FailureAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_warren_v1_service_proto_enumTypes[4].Descriptor()
+	return file_warren_v1_service_proto_enumTypes[5].Descriptor()
 }
 
 func (FailureAction) Type() protoreflect.EnumType {
-	return &file_warren_v1_service_proto_enumTypes[4]
+	return &file_warren_v1_service_proto_enumTypes[5]
 }
 
 func (x FailureAction) Number() protoreflect.EnumNumber {
@@ -307,7 +406,7 @@ func (x FailureAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FailureAction.Descriptor instead.
 func (FailureAction) EnumDescriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{4}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{5}
 }
 
 type RolloutStrategy int32
@@ -353,11 +452,11 @@ func (x RolloutStrategy) String() string {
 }
 
 func (RolloutStrategy) Descriptor() protoreflect.EnumDescriptor {
-	return file_warren_v1_service_proto_enumTypes[5].Descriptor()
+	return file_warren_v1_service_proto_enumTypes[6].Descriptor()
 }
 
 func (RolloutStrategy) Type() protoreflect.EnumType {
-	return &file_warren_v1_service_proto_enumTypes[5]
+	return &file_warren_v1_service_proto_enumTypes[6]
 }
 
 func (x RolloutStrategy) Number() protoreflect.EnumNumber {
@@ -366,7 +465,7 @@ func (x RolloutStrategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStrategy.Descriptor instead.
 func (RolloutStrategy) EnumDescriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{6}
 }
 
 type UpdateOrder int32
@@ -407,11 +506,11 @@ func (x UpdateOrder) String() string {
 }
 
 func (UpdateOrder) Descriptor() protoreflect.EnumDescriptor {
-	return file_warren_v1_service_proto_enumTypes[6].Descriptor()
+	return file_warren_v1_service_proto_enumTypes[7].Descriptor()
 }
 
 func (UpdateOrder) Type() protoreflect.EnumType {
-	return &file_warren_v1_service_proto_enumTypes[6]
+	return &file_warren_v1_service_proto_enumTypes[7]
 }
 
 func (x UpdateOrder) Number() protoreflect.EnumNumber {
@@ -420,7 +519,7 @@ func (x UpdateOrder) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UpdateOrder.Descriptor instead.
 func (UpdateOrder) EnumDescriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{7}
 }
 
 type PlannedAction int32
@@ -462,11 +561,11 @@ func (x PlannedAction) String() string {
 }
 
 func (PlannedAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_warren_v1_service_proto_enumTypes[7].Descriptor()
+	return file_warren_v1_service_proto_enumTypes[8].Descriptor()
 }
 
 func (PlannedAction) Type() protoreflect.EnumType {
-	return &file_warren_v1_service_proto_enumTypes[7]
+	return &file_warren_v1_service_proto_enumTypes[8]
 }
 
 func (x PlannedAction) Number() protoreflect.EnumNumber {
@@ -475,7 +574,7 @@ func (x PlannedAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PlannedAction.Descriptor instead.
 func (PlannedAction) EnumDescriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{8}
 }
 
 // A set of identical tasks that the cluster keeps running.
@@ -742,7 +841,8 @@ func (x *Service) GetRequestComparison() *RequestComparison {
 type ImageUpdates struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Newer images for `checked_image`, best first. The leader writes them after it has asked the
-	// registry.
+	// registry. If the service waits for a minimum age or a migration, the list also contains images
+	// that later ones have replaced meanwhile.
 	Newer []*NewerImage `protobuf:"bytes,1,rep,name=newer,proto3" json:"newer,omitempty"`
 	// The image of the service when the leader asked the registry, as in its spec.
 	CheckedImage string `protobuf:"bytes,2,opt,name=checked_image,json=checkedImage,proto3" json:"checked_image,omitempty"`
@@ -751,9 +851,17 @@ type ImageUpdates struct {
 	Revision uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The images that the service has run, and left for an older one. They are not installed again.
 	// Oldest first, at most 20.
-	Failed        []*FailedImage `protobuf:"bytes,5,rep,name=failed,proto3" json:"failed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Failed []*FailedImage `protobuf:"bytes,5,rep,name=failed,proto3" json:"failed,omitempty"`
+	// The image with which the newer ones are compared. Unset if the registry has not described it.
+	Current *NewerImage `protobuf:"bytes,6,opt,name=current,proto3" json:"current,omitempty"`
+	// Since when `checked_image` has had newer images. Unset if it has none.
+	OutdatedSince *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=outdated_since,json=outdatedSince,proto3" json:"outdated_since,omitempty"`
+	// Why the leader cannot find newer images. Unset if it can.
+	CheckObstacle *UpdateObstacle `protobuf:"bytes,8,opt,name=check_obstacle,json=checkObstacle,proto3" json:"check_obstacle,omitempty"`
+	// Why no newer image is installed now. Only the autoupdate loop writes it.
+	InstallObstacle *UpdateObstacle `protobuf:"bytes,9,opt,name=install_obstacle,json=installObstacle,proto3" json:"install_obstacle,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ImageUpdates) Reset() {
@@ -821,6 +929,132 @@ func (x *ImageUpdates) GetFailed() []*FailedImage {
 	return nil
 }
 
+func (x *ImageUpdates) GetCurrent() *NewerImage {
+	if x != nil {
+		return x.Current
+	}
+	return nil
+}
+
+func (x *ImageUpdates) GetOutdatedSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.OutdatedSince
+	}
+	return nil
+}
+
+func (x *ImageUpdates) GetCheckObstacle() *UpdateObstacle {
+	if x != nil {
+		return x.CheckObstacle
+	}
+	return nil
+}
+
+func (x *ImageUpdates) GetInstallObstacle() *UpdateObstacle {
+	if x != nil {
+		return x.InstallObstacle
+	}
+	return nil
+}
+
+// Something that delays or prevents an automatic update.
+type UpdateObstacle struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Code  UpdateObstacleCode     `protobuf:"varint,1,opt,name=code,proto3,enum=warren.v1.UpdateObstacleCode" json:"code,omitempty"`
+	// The image that is not installed or cannot be checked.
+	Image string `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"`
+	// The name of a service in depends_on.
+	Service string `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`
+	// The error of the registry, or why an image has failed.
+	Text  string                 `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
+	Since *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
+	// When the wait ends. Unset if that is not known.
+	Until *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=until,proto3" json:"until,omitempty"`
+	// When the obstacle causes an alert, if it still exists. Unset: never.
+	AlertAt       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=alert_at,json=alertAt,proto3" json:"alert_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateObstacle) Reset() {
+	*x = UpdateObstacle{}
+	mi := &file_warren_v1_service_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateObstacle) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateObstacle) ProtoMessage() {}
+
+func (x *UpdateObstacle) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_service_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateObstacle.ProtoReflect.Descriptor instead.
+func (*UpdateObstacle) Descriptor() ([]byte, []int) {
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *UpdateObstacle) GetCode() UpdateObstacleCode {
+	if x != nil {
+		return x.Code
+	}
+	return UpdateObstacleCode_UPDATE_OBSTACLE_CODE_UNSPECIFIED
+}
+
+func (x *UpdateObstacle) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *UpdateObstacle) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *UpdateObstacle) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *UpdateObstacle) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *UpdateObstacle) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *UpdateObstacle) GetAlertAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.AlertAt
+	}
+	return nil
+}
+
 // An image that is newer than the image of a service.
 type NewerImage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -830,15 +1064,17 @@ type NewerImage struct {
 	Platforms []string `protobuf:"bytes,2,rep,name=platforms,proto3" json:"platforms,omitempty"`
 	// When the image was built. Unset if the image or the registry does not say it.
 	BuiltAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=built_at,json=builtAt,proto3" json:"built_at,omitempty"`
-	// When the leader found the image.
-	FoundAt       *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=found_at,json=foundAt,proto3" json:"found_at,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// When the cluster first saw the digest.
+	FoundAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=found_at,json=foundAt,proto3" json:"found_at,omitempty"`
+	// The digest of the manifest of each platform.
+	PlatformDigests map[string]string `protobuf:"bytes,5,rep,name=platform_digests,json=platformDigests,proto3" json:"platform_digests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *NewerImage) Reset() {
 	*x = NewerImage{}
-	mi := &file_warren_v1_service_proto_msgTypes[2]
+	mi := &file_warren_v1_service_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -850,7 +1086,7 @@ func (x *NewerImage) String() string {
 func (*NewerImage) ProtoMessage() {}
 
 func (x *NewerImage) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[2]
+	mi := &file_warren_v1_service_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -863,7 +1099,7 @@ func (x *NewerImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewerImage.ProtoReflect.Descriptor instead.
 func (*NewerImage) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{2}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *NewerImage) GetImage() string {
@@ -894,6 +1130,13 @@ func (x *NewerImage) GetFoundAt() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *NewerImage) GetPlatformDigests() map[string]string {
+	if x != nil {
+		return x.PlatformDigests
+	}
+	return nil
+}
+
 // An image that automatic updates do not install again.
 type FailedImage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -908,7 +1151,7 @@ type FailedImage struct {
 
 func (x *FailedImage) Reset() {
 	*x = FailedImage{}
-	mi := &file_warren_v1_service_proto_msgTypes[3]
+	mi := &file_warren_v1_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -920,7 +1163,7 @@ func (x *FailedImage) String() string {
 func (*FailedImage) ProtoMessage() {}
 
 func (x *FailedImage) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[3]
+	mi := &file_warren_v1_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -933,7 +1176,7 @@ func (x *FailedImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedImage.ProtoReflect.Descriptor instead.
 func (*FailedImage) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{3}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *FailedImage) GetImage() string {
@@ -973,7 +1216,7 @@ type RevisionPorts struct {
 
 func (x *RevisionPorts) Reset() {
 	*x = RevisionPorts{}
-	mi := &file_warren_v1_service_proto_msgTypes[4]
+	mi := &file_warren_v1_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -985,7 +1228,7 @@ func (x *RevisionPorts) String() string {
 func (*RevisionPorts) ProtoMessage() {}
 
 func (x *RevisionPorts) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[4]
+	mi := &file_warren_v1_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -998,7 +1241,7 @@ func (x *RevisionPorts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevisionPorts.ProtoReflect.Descriptor instead.
 func (*RevisionPorts) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{4}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RevisionPorts) GetRevision() uint64 {
@@ -1071,7 +1314,7 @@ type Rollout struct {
 
 func (x *Rollout) Reset() {
 	*x = Rollout{}
-	mi := &file_warren_v1_service_proto_msgTypes[5]
+	mi := &file_warren_v1_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1083,7 +1326,7 @@ func (x *Rollout) String() string {
 func (*Rollout) ProtoMessage() {}
 
 func (x *Rollout) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[5]
+	mi := &file_warren_v1_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1096,7 +1339,7 @@ func (x *Rollout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rollout.ProtoReflect.Descriptor instead.
 func (*Rollout) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Rollout) GetFrom() uint64 {
@@ -1237,7 +1480,7 @@ type AwaitedService struct {
 
 func (x *AwaitedService) Reset() {
 	*x = AwaitedService{}
-	mi := &file_warren_v1_service_proto_msgTypes[6]
+	mi := &file_warren_v1_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1249,7 +1492,7 @@ func (x *AwaitedService) String() string {
 func (*AwaitedService) ProtoMessage() {}
 
 func (x *AwaitedService) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[6]
+	mi := &file_warren_v1_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1262,7 +1505,7 @@ func (x *AwaitedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitedService.ProtoReflect.Descriptor instead.
 func (*AwaitedService) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AwaitedService) GetService() string {
@@ -1298,7 +1541,7 @@ type RolloutOrders struct {
 
 func (x *RolloutOrders) Reset() {
 	*x = RolloutOrders{}
-	mi := &file_warren_v1_service_proto_msgTypes[7]
+	mi := &file_warren_v1_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1310,7 +1553,7 @@ func (x *RolloutOrders) String() string {
 func (*RolloutOrders) ProtoMessage() {}
 
 func (x *RolloutOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[7]
+	mi := &file_warren_v1_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1323,7 +1566,7 @@ func (x *RolloutOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutOrders.ProtoReflect.Descriptor instead.
 func (*RolloutOrders) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RolloutOrders) GetPaused() bool {
@@ -1374,7 +1617,7 @@ type RolloutOverrides struct {
 
 func (x *RolloutOverrides) Reset() {
 	*x = RolloutOverrides{}
-	mi := &file_warren_v1_service_proto_msgTypes[8]
+	mi := &file_warren_v1_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1386,7 +1629,7 @@ func (x *RolloutOverrides) String() string {
 func (*RolloutOverrides) ProtoMessage() {}
 
 func (x *RolloutOverrides) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[8]
+	mi := &file_warren_v1_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1399,7 +1642,7 @@ func (x *RolloutOverrides) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutOverrides.ProtoReflect.Descriptor instead.
 func (*RolloutOverrides) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RolloutOverrides) GetDependencies() bool {
@@ -1432,7 +1675,7 @@ type ServiceEndpoint struct {
 
 func (x *ServiceEndpoint) Reset() {
 	*x = ServiceEndpoint{}
-	mi := &file_warren_v1_service_proto_msgTypes[9]
+	mi := &file_warren_v1_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1444,7 +1687,7 @@ func (x *ServiceEndpoint) String() string {
 func (*ServiceEndpoint) ProtoMessage() {}
 
 func (x *ServiceEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[9]
+	mi := &file_warren_v1_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1457,7 +1700,7 @@ func (x *ServiceEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceEndpoint.ProtoReflect.Descriptor instead.
 func (*ServiceEndpoint) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ServiceEndpoint) GetVip() string {
@@ -1501,7 +1744,7 @@ type PublishedPort struct {
 
 func (x *PublishedPort) Reset() {
 	*x = PublishedPort{}
-	mi := &file_warren_v1_service_proto_msgTypes[10]
+	mi := &file_warren_v1_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1513,7 +1756,7 @@ func (x *PublishedPort) String() string {
 func (*PublishedPort) ProtoMessage() {}
 
 func (x *PublishedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[10]
+	mi := &file_warren_v1_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1526,7 +1769,7 @@ func (x *PublishedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedPort.ProtoReflect.Descriptor instead.
 func (*PublishedPort) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PublishedPort) GetProtocol() Protocol {
@@ -1618,7 +1861,7 @@ type ServiceSpec struct {
 
 func (x *ServiceSpec) Reset() {
 	*x = ServiceSpec{}
-	mi := &file_warren_v1_service_proto_msgTypes[11]
+	mi := &file_warren_v1_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1630,7 +1873,7 @@ func (x *ServiceSpec) String() string {
 func (*ServiceSpec) ProtoMessage() {}
 
 func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[11]
+	mi := &file_warren_v1_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1643,7 +1886,7 @@ func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSpec.ProtoReflect.Descriptor instead.
 func (*ServiceSpec) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ServiceSpec) GetName() string {
@@ -1824,14 +2067,17 @@ type AutoUpdate struct {
 	Window string `protobuf:"bytes,2,opt,name=window,proto3" json:"window,omitempty"`
 	// How long an image must be known before it is installed, counted from when the cluster first saw
 	// its digest. Default: 0 s.
-	MinAge        *durationpb.Duration `protobuf:"bytes,3,opt,name=min_age,json=minAge,proto3" json:"min_age,omitempty"`
+	MinAge *durationpb.Duration `protobuf:"bytes,3,opt,name=min_age,json=minAge,proto3" json:"min_age,omitempty"`
+	// An image whose digest the user has written, in contrast to a digest that a client has looked up.
+	// The service gets no automatic updates while it has this image.
+	PinnedImage   string `protobuf:"bytes,4,opt,name=pinned_image,json=pinnedImage,proto3" json:"pinned_image,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AutoUpdate) Reset() {
 	*x = AutoUpdate{}
-	mi := &file_warren_v1_service_proto_msgTypes[12]
+	mi := &file_warren_v1_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1843,7 +2089,7 @@ func (x *AutoUpdate) String() string {
 func (*AutoUpdate) ProtoMessage() {}
 
 func (x *AutoUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[12]
+	mi := &file_warren_v1_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1856,7 +2102,7 @@ func (x *AutoUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AutoUpdate.ProtoReflect.Descriptor instead.
 func (*AutoUpdate) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AutoUpdate) GetLevel() AutoUpdateLevel {
@@ -1880,6 +2126,13 @@ func (x *AutoUpdate) GetMinAge() *durationpb.Duration {
 	return nil
 }
 
+func (x *AutoUpdate) GetPinnedImage() string {
+	if x != nil {
+		return x.PinnedImage
+	}
+	return ""
+}
+
 // What happens to the tasks of a service when their node is down.
 type NodeLossPolicy struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1892,7 +2145,7 @@ type NodeLossPolicy struct {
 
 func (x *NodeLossPolicy) Reset() {
 	*x = NodeLossPolicy{}
-	mi := &file_warren_v1_service_proto_msgTypes[13]
+	mi := &file_warren_v1_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1904,7 +2157,7 @@ func (x *NodeLossPolicy) String() string {
 func (*NodeLossPolicy) ProtoMessage() {}
 
 func (x *NodeLossPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[13]
+	mi := &file_warren_v1_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1917,7 +2170,7 @@ func (x *NodeLossPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLossPolicy.ProtoReflect.Descriptor instead.
 func (*NodeLossPolicy) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *NodeLossPolicy) GetAction() NodeLossAction {
@@ -1948,7 +2201,7 @@ type NetworkAttachment struct {
 
 func (x *NetworkAttachment) Reset() {
 	*x = NetworkAttachment{}
-	mi := &file_warren_v1_service_proto_msgTypes[14]
+	mi := &file_warren_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1960,7 +2213,7 @@ func (x *NetworkAttachment) String() string {
 func (*NetworkAttachment) ProtoMessage() {}
 
 func (x *NetworkAttachment) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[14]
+	mi := &file_warren_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1973,7 +2226,7 @@ func (x *NetworkAttachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkAttachment.ProtoReflect.Descriptor instead.
 func (*NetworkAttachment) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NetworkAttachment) GetNetwork() string {
@@ -2002,7 +2255,7 @@ type EndpointSpec struct {
 
 func (x *EndpointSpec) Reset() {
 	*x = EndpointSpec{}
-	mi := &file_warren_v1_service_proto_msgTypes[15]
+	mi := &file_warren_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2014,7 +2267,7 @@ func (x *EndpointSpec) String() string {
 func (*EndpointSpec) ProtoMessage() {}
 
 func (x *EndpointSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[15]
+	mi := &file_warren_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2027,7 +2280,7 @@ func (x *EndpointSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointSpec.ProtoReflect.Descriptor instead.
 func (*EndpointSpec) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *EndpointSpec) GetMode() EndpointMode {
@@ -2054,7 +2307,7 @@ type ReplicatedMode struct {
 
 func (x *ReplicatedMode) Reset() {
 	*x = ReplicatedMode{}
-	mi := &file_warren_v1_service_proto_msgTypes[16]
+	mi := &file_warren_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2066,7 +2319,7 @@ func (x *ReplicatedMode) String() string {
 func (*ReplicatedMode) ProtoMessage() {}
 
 func (x *ReplicatedMode) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[16]
+	mi := &file_warren_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2079,7 +2332,7 @@ func (x *ReplicatedMode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicatedMode.ProtoReflect.Descriptor instead.
 func (*ReplicatedMode) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReplicatedMode) GetReplicas() uint32 {
@@ -2098,7 +2351,7 @@ type GlobalMode struct {
 
 func (x *GlobalMode) Reset() {
 	*x = GlobalMode{}
-	mi := &file_warren_v1_service_proto_msgTypes[17]
+	mi := &file_warren_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2363,7 @@ func (x *GlobalMode) String() string {
 func (*GlobalMode) ProtoMessage() {}
 
 func (x *GlobalMode) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[17]
+	mi := &file_warren_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2376,7 @@ func (x *GlobalMode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalMode.ProtoReflect.Descriptor instead.
 func (*GlobalMode) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 // Which nodes may run the tasks of a service, and which are preferred.
@@ -2152,7 +2405,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_warren_v1_service_proto_msgTypes[18]
+	mi := &file_warren_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2164,7 +2417,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[18]
+	mi := &file_warren_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2177,7 +2430,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Placement) GetConstraints() []string {
@@ -2255,7 +2508,7 @@ type UpdatePolicy struct {
 
 func (x *UpdatePolicy) Reset() {
 	*x = UpdatePolicy{}
-	mi := &file_warren_v1_service_proto_msgTypes[19]
+	mi := &file_warren_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2267,7 +2520,7 @@ func (x *UpdatePolicy) String() string {
 func (*UpdatePolicy) ProtoMessage() {}
 
 func (x *UpdatePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[19]
+	mi := &file_warren_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2280,7 +2533,7 @@ func (x *UpdatePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePolicy.ProtoReflect.Descriptor instead.
 func (*UpdatePolicy) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *UpdatePolicy) GetParallelism() uint32 {
@@ -2388,7 +2641,7 @@ type CanaryStep struct {
 
 func (x *CanaryStep) Reset() {
 	*x = CanaryStep{}
-	mi := &file_warren_v1_service_proto_msgTypes[20]
+	mi := &file_warren_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2400,7 +2653,7 @@ func (x *CanaryStep) String() string {
 func (*CanaryStep) ProtoMessage() {}
 
 func (x *CanaryStep) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[20]
+	mi := &file_warren_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2413,7 +2666,7 @@ func (x *CanaryStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CanaryStep.ProtoReflect.Descriptor instead.
 func (*CanaryStep) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CanaryStep) GetWeight() uint32 {
@@ -2464,7 +2717,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_warren_v1_service_proto_msgTypes[21]
+	mi := &file_warren_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2476,7 +2729,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[21]
+	mi := &file_warren_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2489,7 +2742,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Revision) GetMeta() *Meta {
@@ -2592,7 +2845,7 @@ type RolloutOutcome struct {
 
 func (x *RolloutOutcome) Reset() {
 	*x = RolloutOutcome{}
-	mi := &file_warren_v1_service_proto_msgTypes[22]
+	mi := &file_warren_v1_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2604,7 +2857,7 @@ func (x *RolloutOutcome) String() string {
 func (*RolloutOutcome) ProtoMessage() {}
 
 func (x *RolloutOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[22]
+	mi := &file_warren_v1_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2617,7 +2870,7 @@ func (x *RolloutOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutOutcome.ProtoReflect.Descriptor instead.
 func (*RolloutOutcome) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{22}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RolloutOutcome) GetState() RolloutState {
@@ -2692,7 +2945,7 @@ type ServiceProgress struct {
 
 func (x *ServiceProgress) Reset() {
 	*x = ServiceProgress{}
-	mi := &file_warren_v1_service_proto_msgTypes[23]
+	mi := &file_warren_v1_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2704,7 +2957,7 @@ func (x *ServiceProgress) String() string {
 func (*ServiceProgress) ProtoMessage() {}
 
 func (x *ServiceProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[23]
+	mi := &file_warren_v1_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2717,7 +2970,7 @@ func (x *ServiceProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceProgress.ProtoReflect.Descriptor instead.
 func (*ServiceProgress) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{23}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ServiceProgress) GetDesired() uint32 {
@@ -2845,7 +3098,7 @@ type SlotProgress struct {
 
 func (x *SlotProgress) Reset() {
 	*x = SlotProgress{}
-	mi := &file_warren_v1_service_proto_msgTypes[24]
+	mi := &file_warren_v1_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2857,7 +3110,7 @@ func (x *SlotProgress) String() string {
 func (*SlotProgress) ProtoMessage() {}
 
 func (x *SlotProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[24]
+	mi := &file_warren_v1_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2870,7 +3123,7 @@ func (x *SlotProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotProgress.ProtoReflect.Descriptor instead.
 func (*SlotProgress) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{24}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SlotProgress) GetSlot() uint32 {
@@ -2950,7 +3203,7 @@ type ServiceEntry struct {
 
 func (x *ServiceEntry) Reset() {
 	*x = ServiceEntry{}
-	mi := &file_warren_v1_service_proto_msgTypes[25]
+	mi := &file_warren_v1_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2962,7 +3215,7 @@ func (x *ServiceEntry) String() string {
 func (*ServiceEntry) ProtoMessage() {}
 
 func (x *ServiceEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[25]
+	mi := &file_warren_v1_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2975,7 +3228,7 @@ func (x *ServiceEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceEntry.ProtoReflect.Descriptor instead.
 func (*ServiceEntry) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{25}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ServiceEntry) GetService() *Service {
@@ -3008,7 +3261,7 @@ type CreateServiceRequest struct {
 
 func (x *CreateServiceRequest) Reset() {
 	*x = CreateServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[26]
+	mi := &file_warren_v1_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3020,7 +3273,7 @@ func (x *CreateServiceRequest) String() string {
 func (*CreateServiceRequest) ProtoMessage() {}
 
 func (x *CreateServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[26]
+	mi := &file_warren_v1_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3033,7 +3286,7 @@ func (x *CreateServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateServiceRequest.ProtoReflect.Descriptor instead.
 func (*CreateServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{26}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CreateServiceRequest) GetSpec() *ServiceSpec {
@@ -3055,7 +3308,7 @@ type CreateServiceResponse struct {
 
 func (x *CreateServiceResponse) Reset() {
 	*x = CreateServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[27]
+	mi := &file_warren_v1_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3067,7 +3320,7 @@ func (x *CreateServiceResponse) String() string {
 func (*CreateServiceResponse) ProtoMessage() {}
 
 func (x *CreateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[27]
+	mi := &file_warren_v1_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3080,7 +3333,7 @@ func (x *CreateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateServiceResponse.ProtoReflect.Descriptor instead.
 func (*CreateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{27}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CreateServiceResponse) GetService() *Service {
@@ -3109,7 +3362,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[28]
+	mi := &file_warren_v1_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3121,7 +3374,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[28]
+	mi := &file_warren_v1_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3134,7 +3387,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{28}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListServicesRequest) GetPageSize() uint32 {
@@ -3162,7 +3415,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[29]
+	mi := &file_warren_v1_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3174,7 +3427,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[29]
+	mi := &file_warren_v1_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3187,7 +3440,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{29}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceEntry {
@@ -3214,7 +3467,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[30]
+	mi := &file_warren_v1_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3226,7 +3479,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[30]
+	mi := &file_warren_v1_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3239,7 +3492,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{30}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetServiceRequest) GetRef() string {
@@ -3258,7 +3511,7 @@ type GetServiceResponse struct {
 
 func (x *GetServiceResponse) Reset() {
 	*x = GetServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[31]
+	mi := &file_warren_v1_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3270,7 +3523,7 @@ func (x *GetServiceResponse) String() string {
 func (*GetServiceResponse) ProtoMessage() {}
 
 func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[31]
+	mi := &file_warren_v1_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3283,7 +3536,7 @@ func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceResponse.ProtoReflect.Descriptor instead.
 func (*GetServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{31}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GetServiceResponse) GetEntry() *ServiceEntry {
@@ -3313,7 +3566,7 @@ type UpdateServiceRequest struct {
 
 func (x *UpdateServiceRequest) Reset() {
 	*x = UpdateServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[32]
+	mi := &file_warren_v1_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3325,7 +3578,7 @@ func (x *UpdateServiceRequest) String() string {
 func (*UpdateServiceRequest) ProtoMessage() {}
 
 func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[32]
+	mi := &file_warren_v1_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3338,7 +3591,7 @@ func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{32}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UpdateServiceRequest) GetRef() string {
@@ -3396,7 +3649,7 @@ type UpdateServiceResponse struct {
 
 func (x *UpdateServiceResponse) Reset() {
 	*x = UpdateServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[33]
+	mi := &file_warren_v1_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3408,7 +3661,7 @@ func (x *UpdateServiceResponse) String() string {
 func (*UpdateServiceResponse) ProtoMessage() {}
 
 func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[33]
+	mi := &file_warren_v1_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3421,7 +3674,7 @@ func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{33}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UpdateServiceResponse) GetService() *Service {
@@ -3460,7 +3713,7 @@ type ServicePlan struct {
 
 func (x *ServicePlan) Reset() {
 	*x = ServicePlan{}
-	mi := &file_warren_v1_service_proto_msgTypes[34]
+	mi := &file_warren_v1_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3472,7 +3725,7 @@ func (x *ServicePlan) String() string {
 func (*ServicePlan) ProtoMessage() {}
 
 func (x *ServicePlan) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[34]
+	mi := &file_warren_v1_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3485,7 +3738,7 @@ func (x *ServicePlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePlan.ProtoReflect.Descriptor instead.
 func (*ServicePlan) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{34}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ServicePlan) GetVersion() uint64 {
@@ -3533,7 +3786,7 @@ type PlannedTask struct {
 
 func (x *PlannedTask) Reset() {
 	*x = PlannedTask{}
-	mi := &file_warren_v1_service_proto_msgTypes[35]
+	mi := &file_warren_v1_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3545,7 +3798,7 @@ func (x *PlannedTask) String() string {
 func (*PlannedTask) ProtoMessage() {}
 
 func (x *PlannedTask) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[35]
+	mi := &file_warren_v1_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3558,7 +3811,7 @@ func (x *PlannedTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedTask.ProtoReflect.Descriptor instead.
 func (*PlannedTask) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{35}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PlannedTask) GetSlot() uint32 {
@@ -3631,7 +3884,7 @@ type RollBackServiceRequest struct {
 
 func (x *RollBackServiceRequest) Reset() {
 	*x = RollBackServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[36]
+	mi := &file_warren_v1_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3643,7 +3896,7 @@ func (x *RollBackServiceRequest) String() string {
 func (*RollBackServiceRequest) ProtoMessage() {}
 
 func (x *RollBackServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[36]
+	mi := &file_warren_v1_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3656,7 +3909,7 @@ func (x *RollBackServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollBackServiceRequest.ProtoReflect.Descriptor instead.
 func (*RollBackServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{36}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RollBackServiceRequest) GetRef() string {
@@ -3689,7 +3942,7 @@ type RollBackServiceResponse struct {
 
 func (x *RollBackServiceResponse) Reset() {
 	*x = RollBackServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[37]
+	mi := &file_warren_v1_service_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3701,7 +3954,7 @@ func (x *RollBackServiceResponse) String() string {
 func (*RollBackServiceResponse) ProtoMessage() {}
 
 func (x *RollBackServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[37]
+	mi := &file_warren_v1_service_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3714,7 +3967,7 @@ func (x *RollBackServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollBackServiceResponse.ProtoReflect.Descriptor instead.
 func (*RollBackServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{37}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RollBackServiceResponse) GetService() *Service {
@@ -3733,7 +3986,7 @@ type ListRevisionsRequest struct {
 
 func (x *ListRevisionsRequest) Reset() {
 	*x = ListRevisionsRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[38]
+	mi := &file_warren_v1_service_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3745,7 +3998,7 @@ func (x *ListRevisionsRequest) String() string {
 func (*ListRevisionsRequest) ProtoMessage() {}
 
 func (x *ListRevisionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[38]
+	mi := &file_warren_v1_service_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3758,7 +4011,7 @@ func (x *ListRevisionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevisionsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevisionsRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{38}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListRevisionsRequest) GetRef() string {
@@ -3777,7 +4030,7 @@ type ListRevisionsResponse struct {
 
 func (x *ListRevisionsResponse) Reset() {
 	*x = ListRevisionsResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[39]
+	mi := &file_warren_v1_service_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3789,7 +4042,7 @@ func (x *ListRevisionsResponse) String() string {
 func (*ListRevisionsResponse) ProtoMessage() {}
 
 func (x *ListRevisionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[39]
+	mi := &file_warren_v1_service_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3802,7 +4055,7 @@ func (x *ListRevisionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevisionsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevisionsResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{39}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListRevisionsResponse) GetRevisions() []*RevisionEntry {
@@ -3826,7 +4079,7 @@ type RevisionEntry struct {
 
 func (x *RevisionEntry) Reset() {
 	*x = RevisionEntry{}
-	mi := &file_warren_v1_service_proto_msgTypes[40]
+	mi := &file_warren_v1_service_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3838,7 +4091,7 @@ func (x *RevisionEntry) String() string {
 func (*RevisionEntry) ProtoMessage() {}
 
 func (x *RevisionEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[40]
+	mi := &file_warren_v1_service_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3851,7 +4104,7 @@ func (x *RevisionEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevisionEntry.ProtoReflect.Descriptor instead.
 func (*RevisionEntry) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{40}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RevisionEntry) GetRevision() *Revision {
@@ -3884,7 +4137,7 @@ type PauseRolloutRequest struct {
 
 func (x *PauseRolloutRequest) Reset() {
 	*x = PauseRolloutRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[41]
+	mi := &file_warren_v1_service_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3896,7 +4149,7 @@ func (x *PauseRolloutRequest) String() string {
 func (*PauseRolloutRequest) ProtoMessage() {}
 
 func (x *PauseRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[41]
+	mi := &file_warren_v1_service_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3909,7 +4162,7 @@ func (x *PauseRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRolloutRequest.ProtoReflect.Descriptor instead.
 func (*PauseRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{41}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PauseRolloutRequest) GetRef() string {
@@ -3928,7 +4181,7 @@ type PauseRolloutResponse struct {
 
 func (x *PauseRolloutResponse) Reset() {
 	*x = PauseRolloutResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[42]
+	mi := &file_warren_v1_service_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3940,7 +4193,7 @@ func (x *PauseRolloutResponse) String() string {
 func (*PauseRolloutResponse) ProtoMessage() {}
 
 func (x *PauseRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[42]
+	mi := &file_warren_v1_service_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3953,7 +4206,7 @@ func (x *PauseRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRolloutResponse.ProtoReflect.Descriptor instead.
 func (*PauseRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{42}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PauseRolloutResponse) GetService() *Service {
@@ -3974,7 +4227,7 @@ type ResumeRolloutRequest struct {
 
 func (x *ResumeRolloutRequest) Reset() {
 	*x = ResumeRolloutRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[43]
+	mi := &file_warren_v1_service_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3986,7 +4239,7 @@ func (x *ResumeRolloutRequest) String() string {
 func (*ResumeRolloutRequest) ProtoMessage() {}
 
 func (x *ResumeRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[43]
+	mi := &file_warren_v1_service_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3999,7 +4252,7 @@ func (x *ResumeRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ResumeRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{43}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ResumeRolloutRequest) GetRef() string {
@@ -4025,7 +4278,7 @@ type ResumeRolloutResponse struct {
 
 func (x *ResumeRolloutResponse) Reset() {
 	*x = ResumeRolloutResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[44]
+	mi := &file_warren_v1_service_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4037,7 +4290,7 @@ func (x *ResumeRolloutResponse) String() string {
 func (*ResumeRolloutResponse) ProtoMessage() {}
 
 func (x *ResumeRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[44]
+	mi := &file_warren_v1_service_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4050,7 +4303,7 @@ func (x *ResumeRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeRolloutResponse.ProtoReflect.Descriptor instead.
 func (*ResumeRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{44}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ResumeRolloutResponse) GetService() *Service {
@@ -4069,7 +4322,7 @@ type PromoteRolloutRequest struct {
 
 func (x *PromoteRolloutRequest) Reset() {
 	*x = PromoteRolloutRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[45]
+	mi := &file_warren_v1_service_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4081,7 +4334,7 @@ func (x *PromoteRolloutRequest) String() string {
 func (*PromoteRolloutRequest) ProtoMessage() {}
 
 func (x *PromoteRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[45]
+	mi := &file_warren_v1_service_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4094,7 +4347,7 @@ func (x *PromoteRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteRolloutRequest.ProtoReflect.Descriptor instead.
 func (*PromoteRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{45}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PromoteRolloutRequest) GetRef() string {
@@ -4113,7 +4366,7 @@ type PromoteRolloutResponse struct {
 
 func (x *PromoteRolloutResponse) Reset() {
 	*x = PromoteRolloutResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[46]
+	mi := &file_warren_v1_service_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4125,7 +4378,7 @@ func (x *PromoteRolloutResponse) String() string {
 func (*PromoteRolloutResponse) ProtoMessage() {}
 
 func (x *PromoteRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[46]
+	mi := &file_warren_v1_service_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4138,7 +4391,7 @@ func (x *PromoteRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteRolloutResponse.ProtoReflect.Descriptor instead.
 func (*PromoteRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{46}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PromoteRolloutResponse) GetService() *Service {
@@ -4157,7 +4410,7 @@ type RebalanceServiceRequest struct {
 
 func (x *RebalanceServiceRequest) Reset() {
 	*x = RebalanceServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[47]
+	mi := &file_warren_v1_service_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4169,7 +4422,7 @@ func (x *RebalanceServiceRequest) String() string {
 func (*RebalanceServiceRequest) ProtoMessage() {}
 
 func (x *RebalanceServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[47]
+	mi := &file_warren_v1_service_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4182,7 +4435,7 @@ func (x *RebalanceServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceServiceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{47}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RebalanceServiceRequest) GetRef() string {
@@ -4203,7 +4456,7 @@ type RebalanceServiceResponse struct {
 
 func (x *RebalanceServiceResponse) Reset() {
 	*x = RebalanceServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[48]
+	mi := &file_warren_v1_service_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4215,7 +4468,7 @@ func (x *RebalanceServiceResponse) String() string {
 func (*RebalanceServiceResponse) ProtoMessage() {}
 
 func (x *RebalanceServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[48]
+	mi := &file_warren_v1_service_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4228,7 +4481,7 @@ func (x *RebalanceServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceServiceResponse.ProtoReflect.Descriptor instead.
 func (*RebalanceServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{48}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RebalanceServiceResponse) GetService() *Service {
@@ -4256,7 +4509,7 @@ type RerunJobRequest struct {
 
 func (x *RerunJobRequest) Reset() {
 	*x = RerunJobRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[49]
+	mi := &file_warren_v1_service_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4268,7 +4521,7 @@ func (x *RerunJobRequest) String() string {
 func (*RerunJobRequest) ProtoMessage() {}
 
 func (x *RerunJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[49]
+	mi := &file_warren_v1_service_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4281,7 +4534,7 @@ func (x *RerunJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RerunJobRequest.ProtoReflect.Descriptor instead.
 func (*RerunJobRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{49}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RerunJobRequest) GetRef() string {
@@ -4307,7 +4560,7 @@ type RerunJobResponse struct {
 
 func (x *RerunJobResponse) Reset() {
 	*x = RerunJobResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[50]
+	mi := &file_warren_v1_service_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4319,7 +4572,7 @@ func (x *RerunJobResponse) String() string {
 func (*RerunJobResponse) ProtoMessage() {}
 
 func (x *RerunJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[50]
+	mi := &file_warren_v1_service_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4332,7 +4585,7 @@ func (x *RerunJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RerunJobResponse.ProtoReflect.Descriptor instead.
 func (*RerunJobResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{50}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RerunJobResponse) GetService() *Service {
@@ -4351,7 +4604,7 @@ type StopJobRequest struct {
 
 func (x *StopJobRequest) Reset() {
 	*x = StopJobRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[51]
+	mi := &file_warren_v1_service_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4363,7 +4616,7 @@ func (x *StopJobRequest) String() string {
 func (*StopJobRequest) ProtoMessage() {}
 
 func (x *StopJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[51]
+	mi := &file_warren_v1_service_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4376,7 +4629,7 @@ func (x *StopJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopJobRequest.ProtoReflect.Descriptor instead.
 func (*StopJobRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{51}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *StopJobRequest) GetRef() string {
@@ -4395,7 +4648,7 @@ type StopJobResponse struct {
 
 func (x *StopJobResponse) Reset() {
 	*x = StopJobResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[52]
+	mi := &file_warren_v1_service_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4407,7 +4660,7 @@ func (x *StopJobResponse) String() string {
 func (*StopJobResponse) ProtoMessage() {}
 
 func (x *StopJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[52]
+	mi := &file_warren_v1_service_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4420,7 +4673,7 @@ func (x *StopJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopJobResponse.ProtoReflect.Descriptor instead.
 func (*StopJobResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{52}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *StopJobResponse) GetService() *Service {
@@ -4440,7 +4693,7 @@ type ScaleServiceRequest struct {
 
 func (x *ScaleServiceRequest) Reset() {
 	*x = ScaleServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[53]
+	mi := &file_warren_v1_service_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4452,7 +4705,7 @@ func (x *ScaleServiceRequest) String() string {
 func (*ScaleServiceRequest) ProtoMessage() {}
 
 func (x *ScaleServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[53]
+	mi := &file_warren_v1_service_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4465,7 +4718,7 @@ func (x *ScaleServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScaleServiceRequest.ProtoReflect.Descriptor instead.
 func (*ScaleServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{53}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ScaleServiceRequest) GetRef() string {
@@ -4491,7 +4744,7 @@ type ScaleServiceResponse struct {
 
 func (x *ScaleServiceResponse) Reset() {
 	*x = ScaleServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[54]
+	mi := &file_warren_v1_service_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4503,7 +4756,7 @@ func (x *ScaleServiceResponse) String() string {
 func (*ScaleServiceResponse) ProtoMessage() {}
 
 func (x *ScaleServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[54]
+	mi := &file_warren_v1_service_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4516,7 +4769,7 @@ func (x *ScaleServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScaleServiceResponse.ProtoReflect.Descriptor instead.
 func (*ScaleServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{54}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ScaleServiceResponse) GetService() *Service {
@@ -4535,7 +4788,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[55]
+	mi := &file_warren_v1_service_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4547,7 +4800,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[55]
+	mi := &file_warren_v1_service_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4560,7 +4813,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{55}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DeleteServiceRequest) GetRef() string {
@@ -4579,7 +4832,7 @@ type DeleteServiceResponse struct {
 
 func (x *DeleteServiceResponse) Reset() {
 	*x = DeleteServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[56]
+	mi := &file_warren_v1_service_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4591,7 +4844,7 @@ func (x *DeleteServiceResponse) String() string {
 func (*DeleteServiceResponse) ProtoMessage() {}
 
 func (x *DeleteServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[56]
+	mi := &file_warren_v1_service_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4604,7 +4857,7 @@ func (x *DeleteServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceResponse.ProtoReflect.Descriptor instead.
 func (*DeleteServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{56}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DeleteServiceResponse) GetService() *Service {
@@ -4623,7 +4876,7 @@ type WatchServiceRequest struct {
 
 func (x *WatchServiceRequest) Reset() {
 	*x = WatchServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[57]
+	mi := &file_warren_v1_service_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4635,7 +4888,7 @@ func (x *WatchServiceRequest) String() string {
 func (*WatchServiceRequest) ProtoMessage() {}
 
 func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[57]
+	mi := &file_warren_v1_service_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4648,7 +4901,7 @@ func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceRequest.ProtoReflect.Descriptor instead.
 func (*WatchServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{57}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *WatchServiceRequest) GetRef() string {
@@ -4670,7 +4923,7 @@ type WatchServiceResponse struct {
 
 func (x *WatchServiceResponse) Reset() {
 	*x = WatchServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[58]
+	mi := &file_warren_v1_service_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4682,7 +4935,7 @@ func (x *WatchServiceResponse) String() string {
 func (*WatchServiceResponse) ProtoMessage() {}
 
 func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[58]
+	mi := &file_warren_v1_service_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4695,7 +4948,7 @@ func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceResponse.ProtoReflect.Descriptor instead.
 func (*WatchServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{58}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *WatchServiceResponse) GetService() *Service {
@@ -4751,19 +5004,35 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\rkeeps_clients\x18\x14 \x01(\bR\fkeepsClients\x12/\n" +
 	"\x13succeeded_revisions\x18\x15 \x03(\x04R\x12succeededRevisions\x12'\n" +
 	"\x0fchecks_requests\x18\x16 \x01(\bR\x0echecksRequests\x12K\n" +
-	"\x12request_comparison\x18\x17 \x01(\v2\x1c.warren.v1.RequestComparisonR\x11requestComparison\"\xc2\x01\n" +
+	"\x12request_comparison\x18\x17 \x01(\v2\x1c.warren.v1.RequestComparisonR\x11requestComparison\"\xbe\x03\n" +
 	"\fImageUpdates\x12+\n" +
 	"\x05newer\x18\x01 \x03(\v2\x15.warren.v1.NewerImageR\x05newer\x12#\n" +
 	"\rchecked_image\x18\x02 \x01(\tR\fcheckedImage\x12\x14\n" +
 	"\x05image\x18\x03 \x01(\tR\x05image\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x04R\brevision\x12.\n" +
-	"\x06failed\x18\x05 \x03(\v2\x16.warren.v1.FailedImageR\x06failed\"\xae\x01\n" +
+	"\x06failed\x18\x05 \x03(\v2\x16.warren.v1.FailedImageR\x06failed\x12/\n" +
+	"\acurrent\x18\x06 \x01(\v2\x15.warren.v1.NewerImageR\acurrent\x12A\n" +
+	"\x0eoutdated_since\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\routdatedSince\x12@\n" +
+	"\x0echeck_obstacle\x18\b \x01(\v2\x19.warren.v1.UpdateObstacleR\rcheckObstacle\x12D\n" +
+	"\x10install_obstacle\x18\t \x01(\v2\x19.warren.v1.UpdateObstacleR\x0finstallObstacle\"\xa2\x02\n" +
+	"\x0eUpdateObstacle\x121\n" +
+	"\x04code\x18\x01 \x01(\x0e2\x1d.warren.v1.UpdateObstacleCodeR\x04code\x12\x14\n" +
+	"\x05image\x18\x02 \x01(\tR\x05image\x12\x18\n" +
+	"\aservice\x18\x03 \x01(\tR\aservice\x12\x12\n" +
+	"\x04text\x18\x04 \x01(\tR\x04text\x120\n" +
+	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
+	"\x05until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x125\n" +
+	"\balert_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\aalertAt\"\xc9\x02\n" +
 	"\n" +
 	"NewerImage\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x1c\n" +
 	"\tplatforms\x18\x02 \x03(\tR\tplatforms\x125\n" +
 	"\bbuilt_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\abuiltAt\x125\n" +
-	"\bfound_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\afoundAt\"i\n" +
+	"\bfound_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\afoundAt\x12U\n" +
+	"\x10platform_digests\x18\x05 \x03(\v2*.warren.v1.NewerImage.PlatformDigestsEntryR\x0fplatformDigests\x1aB\n" +
+	"\x14PlatformDigestsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"i\n" +
 	"\vFailedImage\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12*\n" +
@@ -4848,12 +5117,13 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\r\n" +
-	"\x04mode\x12\x05\xbaH\x02\b\x01\"\xaf\x01\n" +
+	"\x04mode\x12\x05\xbaH\x02\b\x01\"\xdc\x01\n" +
 	"\n" +
 	"AutoUpdate\x12:\n" +
 	"\x05level\x18\x01 \x01(\x0e2\x1a.warren.v1.AutoUpdateLevelB\b\xbaH\x05\x82\x01\x02\x10\x01R\x05level\x12 \n" +
 	"\x06window\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x06window\x12C\n" +
-	"\amin_age\x18\x03 \x01(\v2\x19.google.protobuf.DurationB\x0f\xbaH\f\xaa\x01\t\"\x05\b\x80\xe7\x84\x0f2\x00R\x06minAge\"\x8d\x01\n" +
+	"\amin_age\x18\x03 \x01(\v2\x19.google.protobuf.DurationB\x0f\xbaH\f\xaa\x01\t\"\x05\b\x80\xe7\x84\x0f2\x00R\x06minAge\x12+\n" +
+	"\fpinned_image\x18\x04 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\vpinnedImage\"\x8d\x01\n" +
 	"\x0eNodeLossPolicy\x12;\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x19.warren.v1.NodeLossActionB\b\xbaH\x05\x82\x01\x02\x10\x01R\x06action\x12>\n" +
 	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x0f\xbaH\f\xaa\x01\t\"\x05\b\x80\xe7\x84\x0f2\x00R\x04wait\"\x89\x01\n" +
@@ -5053,7 +5323,24 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x14WatchServiceResponse\x12,\n" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\x126\n" +
 	"\bprogress\x18\x02 \x01(\v2\x1a.warren.v1.ServiceProgressR\bprogress\x12\x18\n" +
-	"\aremoved\x18\x03 \x01(\bR\aremoved*\xb6\x01\n" +
+	"\aremoved\x18\x03 \x01(\bR\aremoved*\xe6\x04\n" +
+	"\x12UpdateObstacleCode\x12$\n" +
+	" UPDATE_OBSTACLE_CODE_UNSPECIFIED\x10\x00\x12(\n" +
+	"$UPDATE_OBSTACLE_CODE_REGISTRY_FAILED\x10\x01\x12\x1f\n" +
+	"\x1bUPDATE_OBSTACLE_CODE_DENIED\x10\x02\x12$\n" +
+	" UPDATE_OBSTACLE_CODE_TAG_MISSING\x10\x03\x12(\n" +
+	"$UPDATE_OBSTACLE_CODE_TAGS_NOT_LISTED\x10\x04\x12+\n" +
+	"'UPDATE_OBSTACLE_CODE_TAG_NOT_COMPARABLE\x10\x05\x12\x1f\n" +
+	"\x1bUPDATE_OBSTACLE_CODE_PINNED\x10\x06\x12 \n" +
+	"\x1cUPDATE_OBSTACLE_CODE_MIN_AGE\x10\a\x12\x1f\n" +
+	"\x1bUPDATE_OBSTACLE_CODE_WINDOW\x10\b\x12'\n" +
+	"#UPDATE_OBSTACLE_CODE_AWAITS_SERVICE\x10\t\x12*\n" +
+	"&UPDATE_OBSTACLE_CODE_DEPENDENCY_FAILED\x10\n" +
+	"\x12.\n" +
+	"*UPDATE_OBSTACLE_CODE_MIGRATION_NOT_UPDATED\x10\v\x12)\n" +
+	"%UPDATE_OBSTACLE_CODE_PLATFORM_MISSING\x10\f\x12%\n" +
+	"!UPDATE_OBSTACLE_CODE_IMAGE_FAILED\x10\r\x12'\n" +
+	"#UPDATE_OBSTACLE_CODE_IMAGES_DELETED\x10\x0e*\xb6\x01\n" +
 	"\fRolloutState\x12\x1d\n" +
 	"\x19ROLLOUT_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15ROLLOUT_STATE_RUNNING\x10\x01\x12\x18\n" +
@@ -5141,231 +5428,243 @@ func file_warren_v1_service_proto_rawDescGZIP() []byte {
 	return file_warren_v1_service_proto_rawDescData
 }
 
-var file_warren_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_warren_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_warren_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_warren_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
 var file_warren_v1_service_proto_goTypes = []any{
-	(RolloutState)(0),                // 0: warren.v1.RolloutState
-	(AutoUpdateLevel)(0),             // 1: warren.v1.AutoUpdateLevel
-	(NodeLossAction)(0),              // 2: warren.v1.NodeLossAction
-	(EndpointMode)(0),                // 3: warren.v1.EndpointMode
-	(FailureAction)(0),               // 4: warren.v1.FailureAction
-	(RolloutStrategy)(0),             // 5: warren.v1.RolloutStrategy
-	(UpdateOrder)(0),                 // 6: warren.v1.UpdateOrder
-	(PlannedAction)(0),               // 7: warren.v1.PlannedAction
-	(*Service)(nil),                  // 8: warren.v1.Service
-	(*ImageUpdates)(nil),             // 9: warren.v1.ImageUpdates
-	(*NewerImage)(nil),               // 10: warren.v1.NewerImage
-	(*FailedImage)(nil),              // 11: warren.v1.FailedImage
-	(*RevisionPorts)(nil),            // 12: warren.v1.RevisionPorts
-	(*Rollout)(nil),                  // 13: warren.v1.Rollout
-	(*AwaitedService)(nil),           // 14: warren.v1.AwaitedService
-	(*RolloutOrders)(nil),            // 15: warren.v1.RolloutOrders
-	(*RolloutOverrides)(nil),         // 16: warren.v1.RolloutOverrides
-	(*ServiceEndpoint)(nil),          // 17: warren.v1.ServiceEndpoint
-	(*PublishedPort)(nil),            // 18: warren.v1.PublishedPort
-	(*ServiceSpec)(nil),              // 19: warren.v1.ServiceSpec
-	(*AutoUpdate)(nil),               // 20: warren.v1.AutoUpdate
-	(*NodeLossPolicy)(nil),           // 21: warren.v1.NodeLossPolicy
-	(*NetworkAttachment)(nil),        // 22: warren.v1.NetworkAttachment
-	(*EndpointSpec)(nil),             // 23: warren.v1.EndpointSpec
-	(*ReplicatedMode)(nil),           // 24: warren.v1.ReplicatedMode
-	(*GlobalMode)(nil),               // 25: warren.v1.GlobalMode
-	(*Placement)(nil),                // 26: warren.v1.Placement
-	(*UpdatePolicy)(nil),             // 27: warren.v1.UpdatePolicy
-	(*CanaryStep)(nil),               // 28: warren.v1.CanaryStep
-	(*Revision)(nil),                 // 29: warren.v1.Revision
-	(*RolloutOutcome)(nil),           // 30: warren.v1.RolloutOutcome
-	(*ServiceProgress)(nil),          // 31: warren.v1.ServiceProgress
-	(*SlotProgress)(nil),             // 32: warren.v1.SlotProgress
-	(*ServiceEntry)(nil),             // 33: warren.v1.ServiceEntry
-	(*CreateServiceRequest)(nil),     // 34: warren.v1.CreateServiceRequest
-	(*CreateServiceResponse)(nil),    // 35: warren.v1.CreateServiceResponse
-	(*ListServicesRequest)(nil),      // 36: warren.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),     // 37: warren.v1.ListServicesResponse
-	(*GetServiceRequest)(nil),        // 38: warren.v1.GetServiceRequest
-	(*GetServiceResponse)(nil),       // 39: warren.v1.GetServiceResponse
-	(*UpdateServiceRequest)(nil),     // 40: warren.v1.UpdateServiceRequest
-	(*UpdateServiceResponse)(nil),    // 41: warren.v1.UpdateServiceResponse
-	(*ServicePlan)(nil),              // 42: warren.v1.ServicePlan
-	(*PlannedTask)(nil),              // 43: warren.v1.PlannedTask
-	(*RollBackServiceRequest)(nil),   // 44: warren.v1.RollBackServiceRequest
-	(*RollBackServiceResponse)(nil),  // 45: warren.v1.RollBackServiceResponse
-	(*ListRevisionsRequest)(nil),     // 46: warren.v1.ListRevisionsRequest
-	(*ListRevisionsResponse)(nil),    // 47: warren.v1.ListRevisionsResponse
-	(*RevisionEntry)(nil),            // 48: warren.v1.RevisionEntry
-	(*PauseRolloutRequest)(nil),      // 49: warren.v1.PauseRolloutRequest
-	(*PauseRolloutResponse)(nil),     // 50: warren.v1.PauseRolloutResponse
-	(*ResumeRolloutRequest)(nil),     // 51: warren.v1.ResumeRolloutRequest
-	(*ResumeRolloutResponse)(nil),    // 52: warren.v1.ResumeRolloutResponse
-	(*PromoteRolloutRequest)(nil),    // 53: warren.v1.PromoteRolloutRequest
-	(*PromoteRolloutResponse)(nil),   // 54: warren.v1.PromoteRolloutResponse
-	(*RebalanceServiceRequest)(nil),  // 55: warren.v1.RebalanceServiceRequest
-	(*RebalanceServiceResponse)(nil), // 56: warren.v1.RebalanceServiceResponse
-	(*RerunJobRequest)(nil),          // 57: warren.v1.RerunJobRequest
-	(*RerunJobResponse)(nil),         // 58: warren.v1.RerunJobResponse
-	(*StopJobRequest)(nil),           // 59: warren.v1.StopJobRequest
-	(*StopJobResponse)(nil),          // 60: warren.v1.StopJobResponse
-	(*ScaleServiceRequest)(nil),      // 61: warren.v1.ScaleServiceRequest
-	(*ScaleServiceResponse)(nil),     // 62: warren.v1.ScaleServiceResponse
-	(*DeleteServiceRequest)(nil),     // 63: warren.v1.DeleteServiceRequest
-	(*DeleteServiceResponse)(nil),    // 64: warren.v1.DeleteServiceResponse
-	(*WatchServiceRequest)(nil),      // 65: warren.v1.WatchServiceRequest
-	(*WatchServiceResponse)(nil),     // 66: warren.v1.WatchServiceResponse
-	nil,                              // 67: warren.v1.ServiceSpec.LabelsEntry
-	(*Meta)(nil),                     // 68: warren.v1.Meta
-	(*JobRun)(nil),                   // 69: warren.v1.JobRun
-	(*JobOrders)(nil),                // 70: warren.v1.JobOrders
-	(*RequestComparison)(nil),        // 71: warren.v1.RequestComparison
-	(*timestamppb.Timestamp)(nil),    // 72: google.protobuf.Timestamp
-	(*Route)(nil),                    // 73: warren.v1.Route
-	(*Reason)(nil),                   // 74: warren.v1.Reason
-	(Protocol)(0),                    // 75: warren.v1.Protocol
-	(*ReplicatedJobMode)(nil),        // 76: warren.v1.ReplicatedJobMode
-	(*GlobalJobMode)(nil),            // 77: warren.v1.GlobalJobMode
-	(*TaskSpec)(nil),                 // 78: warren.v1.TaskSpec
-	(*Dependency)(nil),               // 79: warren.v1.Dependency
-	(*JobPolicy)(nil),                // 80: warren.v1.JobPolicy
-	(*durationpb.Duration)(nil),      // 81: google.protobuf.Duration
-	(*PortSpec)(nil),                 // 82: warren.v1.PortSpec
-	(RequestCheck)(0),                // 83: warren.v1.RequestCheck
-	(*StepProgress)(nil),             // 84: warren.v1.StepProgress
-	(TaskState)(0),                   // 85: warren.v1.TaskState
+	(UpdateObstacleCode)(0),          // 0: warren.v1.UpdateObstacleCode
+	(RolloutState)(0),                // 1: warren.v1.RolloutState
+	(AutoUpdateLevel)(0),             // 2: warren.v1.AutoUpdateLevel
+	(NodeLossAction)(0),              // 3: warren.v1.NodeLossAction
+	(EndpointMode)(0),                // 4: warren.v1.EndpointMode
+	(FailureAction)(0),               // 5: warren.v1.FailureAction
+	(RolloutStrategy)(0),             // 6: warren.v1.RolloutStrategy
+	(UpdateOrder)(0),                 // 7: warren.v1.UpdateOrder
+	(PlannedAction)(0),               // 8: warren.v1.PlannedAction
+	(*Service)(nil),                  // 9: warren.v1.Service
+	(*ImageUpdates)(nil),             // 10: warren.v1.ImageUpdates
+	(*UpdateObstacle)(nil),           // 11: warren.v1.UpdateObstacle
+	(*NewerImage)(nil),               // 12: warren.v1.NewerImage
+	(*FailedImage)(nil),              // 13: warren.v1.FailedImage
+	(*RevisionPorts)(nil),            // 14: warren.v1.RevisionPorts
+	(*Rollout)(nil),                  // 15: warren.v1.Rollout
+	(*AwaitedService)(nil),           // 16: warren.v1.AwaitedService
+	(*RolloutOrders)(nil),            // 17: warren.v1.RolloutOrders
+	(*RolloutOverrides)(nil),         // 18: warren.v1.RolloutOverrides
+	(*ServiceEndpoint)(nil),          // 19: warren.v1.ServiceEndpoint
+	(*PublishedPort)(nil),            // 20: warren.v1.PublishedPort
+	(*ServiceSpec)(nil),              // 21: warren.v1.ServiceSpec
+	(*AutoUpdate)(nil),               // 22: warren.v1.AutoUpdate
+	(*NodeLossPolicy)(nil),           // 23: warren.v1.NodeLossPolicy
+	(*NetworkAttachment)(nil),        // 24: warren.v1.NetworkAttachment
+	(*EndpointSpec)(nil),             // 25: warren.v1.EndpointSpec
+	(*ReplicatedMode)(nil),           // 26: warren.v1.ReplicatedMode
+	(*GlobalMode)(nil),               // 27: warren.v1.GlobalMode
+	(*Placement)(nil),                // 28: warren.v1.Placement
+	(*UpdatePolicy)(nil),             // 29: warren.v1.UpdatePolicy
+	(*CanaryStep)(nil),               // 30: warren.v1.CanaryStep
+	(*Revision)(nil),                 // 31: warren.v1.Revision
+	(*RolloutOutcome)(nil),           // 32: warren.v1.RolloutOutcome
+	(*ServiceProgress)(nil),          // 33: warren.v1.ServiceProgress
+	(*SlotProgress)(nil),             // 34: warren.v1.SlotProgress
+	(*ServiceEntry)(nil),             // 35: warren.v1.ServiceEntry
+	(*CreateServiceRequest)(nil),     // 36: warren.v1.CreateServiceRequest
+	(*CreateServiceResponse)(nil),    // 37: warren.v1.CreateServiceResponse
+	(*ListServicesRequest)(nil),      // 38: warren.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),     // 39: warren.v1.ListServicesResponse
+	(*GetServiceRequest)(nil),        // 40: warren.v1.GetServiceRequest
+	(*GetServiceResponse)(nil),       // 41: warren.v1.GetServiceResponse
+	(*UpdateServiceRequest)(nil),     // 42: warren.v1.UpdateServiceRequest
+	(*UpdateServiceResponse)(nil),    // 43: warren.v1.UpdateServiceResponse
+	(*ServicePlan)(nil),              // 44: warren.v1.ServicePlan
+	(*PlannedTask)(nil),              // 45: warren.v1.PlannedTask
+	(*RollBackServiceRequest)(nil),   // 46: warren.v1.RollBackServiceRequest
+	(*RollBackServiceResponse)(nil),  // 47: warren.v1.RollBackServiceResponse
+	(*ListRevisionsRequest)(nil),     // 48: warren.v1.ListRevisionsRequest
+	(*ListRevisionsResponse)(nil),    // 49: warren.v1.ListRevisionsResponse
+	(*RevisionEntry)(nil),            // 50: warren.v1.RevisionEntry
+	(*PauseRolloutRequest)(nil),      // 51: warren.v1.PauseRolloutRequest
+	(*PauseRolloutResponse)(nil),     // 52: warren.v1.PauseRolloutResponse
+	(*ResumeRolloutRequest)(nil),     // 53: warren.v1.ResumeRolloutRequest
+	(*ResumeRolloutResponse)(nil),    // 54: warren.v1.ResumeRolloutResponse
+	(*PromoteRolloutRequest)(nil),    // 55: warren.v1.PromoteRolloutRequest
+	(*PromoteRolloutResponse)(nil),   // 56: warren.v1.PromoteRolloutResponse
+	(*RebalanceServiceRequest)(nil),  // 57: warren.v1.RebalanceServiceRequest
+	(*RebalanceServiceResponse)(nil), // 58: warren.v1.RebalanceServiceResponse
+	(*RerunJobRequest)(nil),          // 59: warren.v1.RerunJobRequest
+	(*RerunJobResponse)(nil),         // 60: warren.v1.RerunJobResponse
+	(*StopJobRequest)(nil),           // 61: warren.v1.StopJobRequest
+	(*StopJobResponse)(nil),          // 62: warren.v1.StopJobResponse
+	(*ScaleServiceRequest)(nil),      // 63: warren.v1.ScaleServiceRequest
+	(*ScaleServiceResponse)(nil),     // 64: warren.v1.ScaleServiceResponse
+	(*DeleteServiceRequest)(nil),     // 65: warren.v1.DeleteServiceRequest
+	(*DeleteServiceResponse)(nil),    // 66: warren.v1.DeleteServiceResponse
+	(*WatchServiceRequest)(nil),      // 67: warren.v1.WatchServiceRequest
+	(*WatchServiceResponse)(nil),     // 68: warren.v1.WatchServiceResponse
+	nil,                              // 69: warren.v1.NewerImage.PlatformDigestsEntry
+	nil,                              // 70: warren.v1.ServiceSpec.LabelsEntry
+	(*Meta)(nil),                     // 71: warren.v1.Meta
+	(*JobRun)(nil),                   // 72: warren.v1.JobRun
+	(*JobOrders)(nil),                // 73: warren.v1.JobOrders
+	(*RequestComparison)(nil),        // 74: warren.v1.RequestComparison
+	(*timestamppb.Timestamp)(nil),    // 75: google.protobuf.Timestamp
+	(*Route)(nil),                    // 76: warren.v1.Route
+	(*Reason)(nil),                   // 77: warren.v1.Reason
+	(Protocol)(0),                    // 78: warren.v1.Protocol
+	(*ReplicatedJobMode)(nil),        // 79: warren.v1.ReplicatedJobMode
+	(*GlobalJobMode)(nil),            // 80: warren.v1.GlobalJobMode
+	(*TaskSpec)(nil),                 // 81: warren.v1.TaskSpec
+	(*Dependency)(nil),               // 82: warren.v1.Dependency
+	(*JobPolicy)(nil),                // 83: warren.v1.JobPolicy
+	(*durationpb.Duration)(nil),      // 84: google.protobuf.Duration
+	(*PortSpec)(nil),                 // 85: warren.v1.PortSpec
+	(RequestCheck)(0),                // 86: warren.v1.RequestCheck
+	(*StepProgress)(nil),             // 87: warren.v1.StepProgress
+	(TaskState)(0),                   // 88: warren.v1.TaskState
 }
 var file_warren_v1_service_proto_depIdxs = []int32{
-	68,  // 0: warren.v1.Service.meta:type_name -> warren.v1.Meta
-	19,  // 1: warren.v1.Service.spec:type_name -> warren.v1.ServiceSpec
-	17,  // 2: warren.v1.Service.endpoint:type_name -> warren.v1.ServiceEndpoint
-	13,  // 3: warren.v1.Service.rollout:type_name -> warren.v1.Rollout
-	15,  // 4: warren.v1.Service.orders:type_name -> warren.v1.RolloutOrders
-	69,  // 5: warren.v1.Service.job:type_name -> warren.v1.JobRun
-	70,  // 6: warren.v1.Service.job_orders:type_name -> warren.v1.JobOrders
-	12,  // 7: warren.v1.Service.revision_ports:type_name -> warren.v1.RevisionPorts
-	9,   // 8: warren.v1.Service.image_updates:type_name -> warren.v1.ImageUpdates
-	71,  // 9: warren.v1.Service.request_comparison:type_name -> warren.v1.RequestComparison
-	10,  // 10: warren.v1.ImageUpdates.newer:type_name -> warren.v1.NewerImage
-	11,  // 11: warren.v1.ImageUpdates.failed:type_name -> warren.v1.FailedImage
-	72,  // 12: warren.v1.NewerImage.built_at:type_name -> google.protobuf.Timestamp
-	72,  // 13: warren.v1.NewerImage.found_at:type_name -> google.protobuf.Timestamp
-	72,  // 14: warren.v1.FailedImage.at:type_name -> google.protobuf.Timestamp
-	18,  // 15: warren.v1.RevisionPorts.ports:type_name -> warren.v1.PublishedPort
-	73,  // 16: warren.v1.RevisionPorts.routes:type_name -> warren.v1.Route
-	0,   // 17: warren.v1.Rollout.state:type_name -> warren.v1.RolloutState
-	72,  // 18: warren.v1.Rollout.started_at:type_name -> google.protobuf.Timestamp
-	72,  // 19: warren.v1.Rollout.since:type_name -> google.protobuf.Timestamp
-	72,  // 20: warren.v1.Rollout.advanced_at:type_name -> google.protobuf.Timestamp
-	72,  // 21: warren.v1.Rollout.step_since:type_name -> google.protobuf.Timestamp
-	72,  // 22: warren.v1.Rollout.keep_until:type_name -> google.protobuf.Timestamp
-	74,  // 23: warren.v1.Rollout.reason:type_name -> warren.v1.Reason
-	72,  // 24: warren.v1.Rollout.missing_since:type_name -> google.protobuf.Timestamp
-	14,  // 25: warren.v1.Rollout.awaited:type_name -> warren.v1.AwaitedService
-	16,  // 26: warren.v1.RolloutOrders.overrides:type_name -> warren.v1.RolloutOverrides
-	18,  // 27: warren.v1.ServiceEndpoint.ports:type_name -> warren.v1.PublishedPort
-	75,  // 28: warren.v1.PublishedPort.protocol:type_name -> warren.v1.Protocol
-	67,  // 29: warren.v1.ServiceSpec.labels:type_name -> warren.v1.ServiceSpec.LabelsEntry
-	24,  // 30: warren.v1.ServiceSpec.replicated:type_name -> warren.v1.ReplicatedMode
-	25,  // 31: warren.v1.ServiceSpec.global:type_name -> warren.v1.GlobalMode
-	76,  // 32: warren.v1.ServiceSpec.replicated_job:type_name -> warren.v1.ReplicatedJobMode
-	77,  // 33: warren.v1.ServiceSpec.global_job:type_name -> warren.v1.GlobalJobMode
-	78,  // 34: warren.v1.ServiceSpec.task:type_name -> warren.v1.TaskSpec
-	26,  // 35: warren.v1.ServiceSpec.placement:type_name -> warren.v1.Placement
-	27,  // 36: warren.v1.ServiceSpec.update:type_name -> warren.v1.UpdatePolicy
-	22,  // 37: warren.v1.ServiceSpec.networks:type_name -> warren.v1.NetworkAttachment
-	23,  // 38: warren.v1.ServiceSpec.endpoint:type_name -> warren.v1.EndpointSpec
-	27,  // 39: warren.v1.ServiceSpec.rollback:type_name -> warren.v1.UpdatePolicy
-	21,  // 40: warren.v1.ServiceSpec.node_loss:type_name -> warren.v1.NodeLossPolicy
-	79,  // 41: warren.v1.ServiceSpec.depends_on:type_name -> warren.v1.Dependency
-	80,  // 42: warren.v1.ServiceSpec.job:type_name -> warren.v1.JobPolicy
-	73,  // 43: warren.v1.ServiceSpec.routes:type_name -> warren.v1.Route
-	20,  // 44: warren.v1.ServiceSpec.auto_update:type_name -> warren.v1.AutoUpdate
-	1,   // 45: warren.v1.AutoUpdate.level:type_name -> warren.v1.AutoUpdateLevel
-	81,  // 46: warren.v1.AutoUpdate.min_age:type_name -> google.protobuf.Duration
-	2,   // 47: warren.v1.NodeLossPolicy.action:type_name -> warren.v1.NodeLossAction
-	81,  // 48: warren.v1.NodeLossPolicy.wait:type_name -> google.protobuf.Duration
-	3,   // 49: warren.v1.EndpointSpec.mode:type_name -> warren.v1.EndpointMode
-	82,  // 50: warren.v1.EndpointSpec.ports:type_name -> warren.v1.PortSpec
-	81,  // 51: warren.v1.UpdatePolicy.delay:type_name -> google.protobuf.Duration
-	6,   // 52: warren.v1.UpdatePolicy.order:type_name -> warren.v1.UpdateOrder
-	81,  // 53: warren.v1.UpdatePolicy.monitor:type_name -> google.protobuf.Duration
-	4,   // 54: warren.v1.UpdatePolicy.failure_action:type_name -> warren.v1.FailureAction
-	81,  // 55: warren.v1.UpdatePolicy.progress_deadline:type_name -> google.protobuf.Duration
-	5,   // 56: warren.v1.UpdatePolicy.strategy:type_name -> warren.v1.RolloutStrategy
-	28,  // 57: warren.v1.UpdatePolicy.canary:type_name -> warren.v1.CanaryStep
-	81,  // 58: warren.v1.UpdatePolicy.keep:type_name -> google.protobuf.Duration
-	83,  // 59: warren.v1.UpdatePolicy.request_check:type_name -> warren.v1.RequestCheck
-	81,  // 60: warren.v1.CanaryStep.hold:type_name -> google.protobuf.Duration
-	68,  // 61: warren.v1.Revision.meta:type_name -> warren.v1.Meta
-	78,  // 62: warren.v1.Revision.task:type_name -> warren.v1.TaskSpec
-	30,  // 63: warren.v1.Revision.outcome:type_name -> warren.v1.RolloutOutcome
-	84,  // 64: warren.v1.Revision.steps:type_name -> warren.v1.StepProgress
-	0,   // 65: warren.v1.RolloutOutcome.state:type_name -> warren.v1.RolloutState
-	72,  // 66: warren.v1.RolloutOutcome.at:type_name -> google.protobuf.Timestamp
-	72,  // 67: warren.v1.ServiceProgress.reason_at:type_name -> google.protobuf.Timestamp
-	32,  // 68: warren.v1.ServiceProgress.slots:type_name -> warren.v1.SlotProgress
-	74,  // 69: warren.v1.ServiceProgress.reason_details:type_name -> warren.v1.Reason
-	74,  // 70: warren.v1.ServiceProgress.stuck_reason:type_name -> warren.v1.Reason
-	72,  // 71: warren.v1.ServiceProgress.stuck_at:type_name -> google.protobuf.Timestamp
-	85,  // 72: warren.v1.SlotProgress.state:type_name -> warren.v1.TaskState
-	8,   // 73: warren.v1.ServiceEntry.service:type_name -> warren.v1.Service
-	31,  // 74: warren.v1.ServiceEntry.progress:type_name -> warren.v1.ServiceProgress
-	19,  // 75: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	8,   // 76: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
-	33,  // 77: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
-	33,  // 78: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
-	19,  // 79: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	16,  // 80: warren.v1.UpdateServiceRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	8,   // 81: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
-	42,  // 82: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
-	43,  // 83: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
-	7,   // 84: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
-	8,   // 85: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
-	48,  // 86: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
-	29,  // 87: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
-	8,   // 88: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
-	16,  // 89: warren.v1.ResumeRolloutRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	8,   // 90: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
-	8,   // 91: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
-	8,   // 92: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
-	8,   // 93: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
-	8,   // 94: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
-	8,   // 95: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
-	8,   // 96: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
-	8,   // 97: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
-	31,  // 98: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
-	34,  // 99: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
-	36,  // 100: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
-	38,  // 101: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
-	40,  // 102: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
-	61,  // 103: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
-	63,  // 104: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
-	44,  // 105: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
-	46,  // 106: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
-	49,  // 107: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
-	51,  // 108: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
-	53,  // 109: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
-	55,  // 110: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
-	57,  // 111: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
-	59,  // 112: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
-	65,  // 113: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
-	35,  // 114: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
-	37,  // 115: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
-	39,  // 116: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
-	41,  // 117: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
-	62,  // 118: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
-	64,  // 119: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
-	45,  // 120: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
-	47,  // 121: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
-	50,  // 122: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
-	52,  // 123: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
-	54,  // 124: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
-	56,  // 125: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
-	58,  // 126: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
-	60,  // 127: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
-	66,  // 128: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
-	114, // [114:129] is the sub-list for method output_type
-	99,  // [99:114] is the sub-list for method input_type
-	99,  // [99:99] is the sub-list for extension type_name
-	99,  // [99:99] is the sub-list for extension extendee
-	0,   // [0:99] is the sub-list for field type_name
+	71,  // 0: warren.v1.Service.meta:type_name -> warren.v1.Meta
+	21,  // 1: warren.v1.Service.spec:type_name -> warren.v1.ServiceSpec
+	19,  // 2: warren.v1.Service.endpoint:type_name -> warren.v1.ServiceEndpoint
+	15,  // 3: warren.v1.Service.rollout:type_name -> warren.v1.Rollout
+	17,  // 4: warren.v1.Service.orders:type_name -> warren.v1.RolloutOrders
+	72,  // 5: warren.v1.Service.job:type_name -> warren.v1.JobRun
+	73,  // 6: warren.v1.Service.job_orders:type_name -> warren.v1.JobOrders
+	14,  // 7: warren.v1.Service.revision_ports:type_name -> warren.v1.RevisionPorts
+	10,  // 8: warren.v1.Service.image_updates:type_name -> warren.v1.ImageUpdates
+	74,  // 9: warren.v1.Service.request_comparison:type_name -> warren.v1.RequestComparison
+	12,  // 10: warren.v1.ImageUpdates.newer:type_name -> warren.v1.NewerImage
+	13,  // 11: warren.v1.ImageUpdates.failed:type_name -> warren.v1.FailedImage
+	12,  // 12: warren.v1.ImageUpdates.current:type_name -> warren.v1.NewerImage
+	75,  // 13: warren.v1.ImageUpdates.outdated_since:type_name -> google.protobuf.Timestamp
+	11,  // 14: warren.v1.ImageUpdates.check_obstacle:type_name -> warren.v1.UpdateObstacle
+	11,  // 15: warren.v1.ImageUpdates.install_obstacle:type_name -> warren.v1.UpdateObstacle
+	0,   // 16: warren.v1.UpdateObstacle.code:type_name -> warren.v1.UpdateObstacleCode
+	75,  // 17: warren.v1.UpdateObstacle.since:type_name -> google.protobuf.Timestamp
+	75,  // 18: warren.v1.UpdateObstacle.until:type_name -> google.protobuf.Timestamp
+	75,  // 19: warren.v1.UpdateObstacle.alert_at:type_name -> google.protobuf.Timestamp
+	75,  // 20: warren.v1.NewerImage.built_at:type_name -> google.protobuf.Timestamp
+	75,  // 21: warren.v1.NewerImage.found_at:type_name -> google.protobuf.Timestamp
+	69,  // 22: warren.v1.NewerImage.platform_digests:type_name -> warren.v1.NewerImage.PlatformDigestsEntry
+	75,  // 23: warren.v1.FailedImage.at:type_name -> google.protobuf.Timestamp
+	20,  // 24: warren.v1.RevisionPorts.ports:type_name -> warren.v1.PublishedPort
+	76,  // 25: warren.v1.RevisionPorts.routes:type_name -> warren.v1.Route
+	1,   // 26: warren.v1.Rollout.state:type_name -> warren.v1.RolloutState
+	75,  // 27: warren.v1.Rollout.started_at:type_name -> google.protobuf.Timestamp
+	75,  // 28: warren.v1.Rollout.since:type_name -> google.protobuf.Timestamp
+	75,  // 29: warren.v1.Rollout.advanced_at:type_name -> google.protobuf.Timestamp
+	75,  // 30: warren.v1.Rollout.step_since:type_name -> google.protobuf.Timestamp
+	75,  // 31: warren.v1.Rollout.keep_until:type_name -> google.protobuf.Timestamp
+	77,  // 32: warren.v1.Rollout.reason:type_name -> warren.v1.Reason
+	75,  // 33: warren.v1.Rollout.missing_since:type_name -> google.protobuf.Timestamp
+	16,  // 34: warren.v1.Rollout.awaited:type_name -> warren.v1.AwaitedService
+	18,  // 35: warren.v1.RolloutOrders.overrides:type_name -> warren.v1.RolloutOverrides
+	20,  // 36: warren.v1.ServiceEndpoint.ports:type_name -> warren.v1.PublishedPort
+	78,  // 37: warren.v1.PublishedPort.protocol:type_name -> warren.v1.Protocol
+	70,  // 38: warren.v1.ServiceSpec.labels:type_name -> warren.v1.ServiceSpec.LabelsEntry
+	26,  // 39: warren.v1.ServiceSpec.replicated:type_name -> warren.v1.ReplicatedMode
+	27,  // 40: warren.v1.ServiceSpec.global:type_name -> warren.v1.GlobalMode
+	79,  // 41: warren.v1.ServiceSpec.replicated_job:type_name -> warren.v1.ReplicatedJobMode
+	80,  // 42: warren.v1.ServiceSpec.global_job:type_name -> warren.v1.GlobalJobMode
+	81,  // 43: warren.v1.ServiceSpec.task:type_name -> warren.v1.TaskSpec
+	28,  // 44: warren.v1.ServiceSpec.placement:type_name -> warren.v1.Placement
+	29,  // 45: warren.v1.ServiceSpec.update:type_name -> warren.v1.UpdatePolicy
+	24,  // 46: warren.v1.ServiceSpec.networks:type_name -> warren.v1.NetworkAttachment
+	25,  // 47: warren.v1.ServiceSpec.endpoint:type_name -> warren.v1.EndpointSpec
+	29,  // 48: warren.v1.ServiceSpec.rollback:type_name -> warren.v1.UpdatePolicy
+	23,  // 49: warren.v1.ServiceSpec.node_loss:type_name -> warren.v1.NodeLossPolicy
+	82,  // 50: warren.v1.ServiceSpec.depends_on:type_name -> warren.v1.Dependency
+	83,  // 51: warren.v1.ServiceSpec.job:type_name -> warren.v1.JobPolicy
+	76,  // 52: warren.v1.ServiceSpec.routes:type_name -> warren.v1.Route
+	22,  // 53: warren.v1.ServiceSpec.auto_update:type_name -> warren.v1.AutoUpdate
+	2,   // 54: warren.v1.AutoUpdate.level:type_name -> warren.v1.AutoUpdateLevel
+	84,  // 55: warren.v1.AutoUpdate.min_age:type_name -> google.protobuf.Duration
+	3,   // 56: warren.v1.NodeLossPolicy.action:type_name -> warren.v1.NodeLossAction
+	84,  // 57: warren.v1.NodeLossPolicy.wait:type_name -> google.protobuf.Duration
+	4,   // 58: warren.v1.EndpointSpec.mode:type_name -> warren.v1.EndpointMode
+	85,  // 59: warren.v1.EndpointSpec.ports:type_name -> warren.v1.PortSpec
+	84,  // 60: warren.v1.UpdatePolicy.delay:type_name -> google.protobuf.Duration
+	7,   // 61: warren.v1.UpdatePolicy.order:type_name -> warren.v1.UpdateOrder
+	84,  // 62: warren.v1.UpdatePolicy.monitor:type_name -> google.protobuf.Duration
+	5,   // 63: warren.v1.UpdatePolicy.failure_action:type_name -> warren.v1.FailureAction
+	84,  // 64: warren.v1.UpdatePolicy.progress_deadline:type_name -> google.protobuf.Duration
+	6,   // 65: warren.v1.UpdatePolicy.strategy:type_name -> warren.v1.RolloutStrategy
+	30,  // 66: warren.v1.UpdatePolicy.canary:type_name -> warren.v1.CanaryStep
+	84,  // 67: warren.v1.UpdatePolicy.keep:type_name -> google.protobuf.Duration
+	86,  // 68: warren.v1.UpdatePolicy.request_check:type_name -> warren.v1.RequestCheck
+	84,  // 69: warren.v1.CanaryStep.hold:type_name -> google.protobuf.Duration
+	71,  // 70: warren.v1.Revision.meta:type_name -> warren.v1.Meta
+	81,  // 71: warren.v1.Revision.task:type_name -> warren.v1.TaskSpec
+	32,  // 72: warren.v1.Revision.outcome:type_name -> warren.v1.RolloutOutcome
+	87,  // 73: warren.v1.Revision.steps:type_name -> warren.v1.StepProgress
+	1,   // 74: warren.v1.RolloutOutcome.state:type_name -> warren.v1.RolloutState
+	75,  // 75: warren.v1.RolloutOutcome.at:type_name -> google.protobuf.Timestamp
+	75,  // 76: warren.v1.ServiceProgress.reason_at:type_name -> google.protobuf.Timestamp
+	34,  // 77: warren.v1.ServiceProgress.slots:type_name -> warren.v1.SlotProgress
+	77,  // 78: warren.v1.ServiceProgress.reason_details:type_name -> warren.v1.Reason
+	77,  // 79: warren.v1.ServiceProgress.stuck_reason:type_name -> warren.v1.Reason
+	75,  // 80: warren.v1.ServiceProgress.stuck_at:type_name -> google.protobuf.Timestamp
+	88,  // 81: warren.v1.SlotProgress.state:type_name -> warren.v1.TaskState
+	9,   // 82: warren.v1.ServiceEntry.service:type_name -> warren.v1.Service
+	33,  // 83: warren.v1.ServiceEntry.progress:type_name -> warren.v1.ServiceProgress
+	21,  // 84: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	9,   // 85: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
+	35,  // 86: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
+	35,  // 87: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
+	21,  // 88: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	18,  // 89: warren.v1.UpdateServiceRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	9,   // 90: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
+	44,  // 91: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
+	45,  // 92: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
+	8,   // 93: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
+	9,   // 94: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
+	50,  // 95: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
+	31,  // 96: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
+	9,   // 97: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
+	18,  // 98: warren.v1.ResumeRolloutRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	9,   // 99: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
+	9,   // 100: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
+	9,   // 101: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 102: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
+	9,   // 103: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
+	9,   // 104: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 105: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 106: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
+	33,  // 107: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
+	36,  // 108: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
+	38,  // 109: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
+	40,  // 110: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
+	42,  // 111: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
+	63,  // 112: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
+	65,  // 113: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
+	46,  // 114: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
+	48,  // 115: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
+	51,  // 116: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
+	53,  // 117: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
+	55,  // 118: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
+	57,  // 119: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
+	59,  // 120: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
+	61,  // 121: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
+	67,  // 122: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
+	37,  // 123: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
+	39,  // 124: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
+	41,  // 125: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
+	43,  // 126: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
+	64,  // 127: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
+	66,  // 128: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
+	47,  // 129: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
+	49,  // 130: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
+	52,  // 131: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
+	54,  // 132: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
+	56,  // 133: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
+	58,  // 134: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
+	60,  // 135: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
+	62,  // 136: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
+	68,  // 137: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
+	123, // [123:138] is the sub-list for method output_type
+	108, // [108:123] is the sub-list for method input_type
+	108, // [108:108] is the sub-list for extension type_name
+	108, // [108:108] is the sub-list for extension extendee
+	0,   // [0:108] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_service_proto_init() }
@@ -5383,7 +5682,7 @@ func file_warren_v1_service_proto_init() {
 	file_warren_v1_reason_proto_init()
 	file_warren_v1_route_proto_init()
 	file_warren_v1_task_proto_init()
-	file_warren_v1_service_proto_msgTypes[11].OneofWrappers = []any{
+	file_warren_v1_service_proto_msgTypes[12].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),
 		(*ServiceSpec_Global)(nil),
 		(*ServiceSpec_ReplicatedJob)(nil),
@@ -5394,8 +5693,8 @@ func file_warren_v1_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_service_proto_rawDesc), len(file_warren_v1_service_proto_rawDesc)),
-			NumEnums:      8,
-			NumMessages:   60,
+			NumEnums:      9,
+			NumMessages:   62,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
