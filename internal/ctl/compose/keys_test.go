@@ -144,7 +144,7 @@ labels that are not listed here, and about routers that have no route.
 ## Automatic updates
 
 The keys ` + "`auto-update` and `auto-update-window`" + ` below ` + "`x-warren`" + ` install [newer
-images](../updates.md#automatic-updates). Labels of Shepherd, Watchtower and Diun do the same, in
+images](../automatic-updates.md). Labels of Shepherd, Watchtower and Diun do the same, in
 ` + "`labels` or `deploy.labels`" + `:
 
 | label | |
