@@ -9,6 +9,7 @@
 //   - choose.go and candidates.go choose the best of these nodes.
 //   - explain.go finds out why no node fits.
 //   - slots.go excludes tasks that are being replaced from the counts.
+//   - held.go places tasks that start only after the tasks that they replace have ended.
 //   - order.go and topology.go find the least used nodes without a check of every node.
 //   - failures.go finds the nodes that are chosen last, because tasks failed there.
 //   - spare.go finds the room that jobs leave free for updates of services.

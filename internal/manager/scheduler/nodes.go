@@ -57,6 +57,10 @@ func (v *view) releaseNode(n *node) {
 func (v *view) reorder(n *node) {
 	v.changes++
 	v.updateSpareOn(n)
+	v.updateOrder(n)
+}
+
+func (v *view) updateOrder(n *node) {
 	if v.order == nil || n.object == nil {
 		return
 	}
@@ -126,14 +130,7 @@ func share(part, whole int64) uint32 {
 
 // occupy adds t, a task of g, to the tasks and reservations of n.
 func (v *view) occupy(g *group, n *node, t *warrenv1.Task) {
-	n.reserved.cpus += g.need.cpus
-	n.reserved.memory += g.need.memory
-	for _, p := range g.ports {
-		n.occupyPort(p)
-	}
-	n.reserveDevices(g.devices, 1)
-	n.tasks++
-	g.present[n]++
+	n.reserve(g, 1)
 	g.service.countTask(t, n)
 	if len(g.mounts) > 0 {
 		v.useVolumes(g, n, t, 1)
@@ -144,14 +141,7 @@ func (v *view) occupy(g *group, n *node, t *warrenv1.Task) {
 
 // vacate reverses occupy.
 func (v *view) vacate(g *group, n *node, t *warrenv1.Task) {
-	n.reserved.cpus -= g.need.cpus
-	n.reserved.memory -= g.need.memory
-	for _, p := range g.ports {
-		n.vacatePort(p)
-	}
-	n.reserveDevices(g.devices, -1)
-	n.tasks--
-	countDown(g.present, n)
+	n.reserve(g, -1)
 	g.service.uncountTask(t, n)
 	if len(g.mounts) > 0 {
 		v.useVolumes(g, n, t, -1)
@@ -160,6 +150,25 @@ func (v *view) vacate(g *group, n *node, t *warrenv1.Task) {
 	v.reorder(n)
 	v.markBetter(n)
 	v.releaseNode(n)
+}
+
+// reserve adds what one task of g needs to the reservations of n if `by` is 1, and subtracts it if `by`
+// is -1.
+func (n *node) reserve(g *group, by int) {
+	n.reserved.cpus += int64(by) * g.need.cpus
+	n.reserved.memory += int64(by) * g.need.memory
+	for _, p := range g.ports {
+		if by > 0 {
+			n.occupyPort(p)
+		} else {
+			n.vacatePort(p)
+		}
+	}
+	n.reserveDevices(g.devices, by)
+	n.tasks += by
+	if g.present[n] += by; g.present[n] == 0 {
+		delete(g.present, n)
+	}
 }
 
 func countDown[K comparable](counts map[K]int, k K) {

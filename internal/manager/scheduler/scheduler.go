@@ -7,6 +7,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/times"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -83,8 +84,9 @@ func (s *Scheduler) Decide(at state.Snapshot, now time.Time) loop.Decision {
 	s.refused = s.refused[:0]
 
 	s.view.placed, s.view.reasons = s.view.placed[:0], s.view.reasons[:0]
+	wake := s.view.placeHeld(now, batch)
 	more := s.view.place(now, batch)
-	wake := s.view.explain(now, batch)
+	wake = times.Earlier(wake, s.view.explain(now, batch))
 	if more {
 		wake = now
 	}

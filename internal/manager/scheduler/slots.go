@@ -105,6 +105,10 @@ func (s *service) countTask(t *warrenv1.Task, n *node) {
 		if lifecycle.Wanted(t) {
 			s.perNode[n]++
 		}
+		if s.onNodes == nil {
+			s.onNodes = map[*node][]location{}
+		}
+		s.onNodes[n] = append(s.onNodes[n], location{t, n})
 		return
 	}
 	if !s.isReplacement(number) { // the usual case
@@ -125,6 +129,10 @@ func (s *service) uncountTask(t *warrenv1.Task, n *node) {
 	if number == 0 {
 		if lifecycle.Wanted(t) {
 			countDown(s.perNode, n)
+		}
+		same := func(at location) bool { return at.task.GetMeta().GetId() == t.GetMeta().GetId() }
+		if s.onNodes[n] = slices.DeleteFunc(s.onNodes[n], same); len(s.onNodes[n]) == 0 {
+			delete(s.onNodes, n)
 		}
 		return
 	}

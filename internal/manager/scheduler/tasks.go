@@ -59,6 +59,8 @@ func (v *view) updateWaiting(before, after *warrenv1.Task) bool {
 	switch {
 	case g == nil || before.GetRevision() != after.GetRevision():
 		return false
+	case v.held[id] != nil && after.GetHeld():
+		v.held[id].task = after
 	case g.pending[id] != nil:
 		g.pending[id] = after
 		// Another writer has changed the task, so the task may not have the group's reason yet.
@@ -81,6 +83,9 @@ func (v *view) join(g *group, t *warrenv1.Task) {
 	switch {
 	case occupies(t):
 		v.occupy(g, v.node(t.GetNodeId()), t)
+	case waits(t) && t.GetHeld():
+		v.held[id] = &heldTask{boundTask: boundTask{t, g}}
+		v.awaitVolumes(g, t)
 	case waits(t) && t.GetNodeId() != "":
 		n := v.node(t.GetNodeId())
 		n.waiting[id], g.bound[id] = t, t
@@ -112,6 +117,9 @@ func (v *view) leave(g *group, t *warrenv1.Task) {
 	switch {
 	case occupies(t):
 		v.vacate(g, v.node(t.GetNodeId()), t)
+	case waits(t) && t.GetHeld():
+		delete(v.held, id)
+		v.stopAwaitingVolumes(g, t)
 	case waits(t) && t.GetNodeId() != "":
 		n := v.node(t.GetNodeId())
 		delete(n.waiting, id)

@@ -47,8 +47,11 @@ type view struct {
 	// boundNodes are the nodes for which bound tasks wait. A bound task may run only on its node: it
 	// belongs to a global service, or its data is there.
 	boundNodes set[*node]
-	// changes counts the changes that may affect the reasons why tasks wait.
-	changes uint64
+	// held contains the waiting tasks that are held, by id. They are in none of the other lists.
+	held map[string]*heldTask
+	// changes counts the changes that may affect the reasons why tasks wait, and observed counts all
+	// changes of the scheduler's inputs.
+	changes, observed uint64
 
 	// spare is the room that jobs leave free for updates. It is nil if no job needs resources.
 	spare *spare
@@ -116,6 +119,7 @@ type service struct {
 	// numbered slot counts only once, on the node of its newest task.
 	perNode  map[*node]int
 	slots    slots
+	onNodes  map[*node][]location    // the tasks of a global service; nil for none
 	failures map[string]nodeFailures // by node id; nil for none
 	groups   map[uint64]*group       // by revision
 }
@@ -176,6 +180,7 @@ func newView() *view {
 		claims:     map[string]claim{},
 		volumes:    map[string]*volume{},
 		homes:      map[string]*node{},
+		held:       map[string]*heldTask{},
 		rehome:     map[string]*group{},
 		changed:    set[*volume]{},
 		better:     set[*node]{},
@@ -245,7 +250,10 @@ func (v *view) observe(s state.Snapshot, c state.Change) {
 		before, _ := c.Before.(*warrenv1.VolumeCopy)
 		after, _ := c.After.(*warrenv1.VolumeCopy)
 		v.setVolumeCopy(before, after)
+	default:
+		return
 	}
+	v.observed++
 }
 
 // amountOf returns the resources that the scheduler counts.
