@@ -114,7 +114,7 @@ func decide(s state.Snapshot, id string, now time.Time) (*state.Transaction, tim
 	t := state.New(now)
 	slots := slot.Of(s, id)
 	why := firstUnmet(s, service)
-	if why == nil || !slot.NeverStarted(slots) {
+	if why == nil || hasStarted(service, slots) || service.GetOrders().GetOverrides().GetDependencies() {
 		state.Update(t, service, func(service *warrenv1.Service) {
 			service.DependenciesMet = true
 			// Keep the version of the last write by a user. Otherwise a client that has read the
@@ -143,6 +143,15 @@ func decide(s state.Snapshot, id string, now time.Time) (*state.Transaction, tim
 	return t, time.Time{}
 }
 
+// hasStarted reports whether a task of the service was sent to a node. Each run of a job counts
+// separately.
+func hasStarted(service *warrenv1.Service, slots []slot.Slot) bool {
+	if run := service.GetJob(); specs.IsJob(service.GetSpec()) && run != nil {
+		return run.GetRevision() == service.GetRevision() && run.GetStartedAt() != nil
+	}
+	return !slot.NeverStarted(slots)
+}
+
 // firstUnmet returns the first condition that is not met, as the reason why a service waits. It
 // returns nil if all conditions are met.
 func firstUnmet(s state.Snapshot, service *warrenv1.Service) *warrenv1.Reason {
@@ -155,6 +164,11 @@ func firstUnmet(s state.Snapshot, service *warrenv1.Service) *warrenv1.Reason {
 				continue
 			}
 			why.Missing = true
+			return r
+		}
+		written := s.Revision(service.GetMeta().GetId(), service.GetRevision()).GetMeta().GetCreatedAt().AsTime()
+		if d.GetCondition() == warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED && progress.RolledBackSince(other, written) {
+			r.Text = reason.Clip(other.GetRollout().GetMessage()) // only its earlier revision has succeeded
 			return r
 		}
 		met, task, problem := progress.Meets(s, other, d.GetCondition())

@@ -60,6 +60,9 @@ func decide(s state.Snapshot, serviceID string, steady time.Time, ahead time.Dur
 		return nil, time.Time{}
 	}
 	now := steady.Add(ahead)
+	if mustWaitAgain(s, service) {
+		return waitAgain(service, now), time.Time{}
+	}
 	d := &decision{
 		survey: surveyOf(s, service), s: s, now: now, steady: steady, ahead: ahead, newID: newID, transaction: state.New(now),
 		run: currentRun(service), drained: map[string]bool{},

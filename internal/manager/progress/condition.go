@@ -1,6 +1,8 @@
 package progress
 
 import (
+	"slices"
+
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -15,8 +17,16 @@ import (
 // failed, Meets returns only the problem. If the service is still starting, Meets returns neither.
 //
 // A service that should have no tasks meets every condition. `docker compose up` does not wait for
-// such a service either.
+// such a service either. During a rollout, only tasks of the new revision count.
 func Meets(s state.Snapshot, service *warrenv1.Service, condition warrenv1.DependencyCondition) (met bool, task *warrenv1.Task, problem string) {
+	return meets(s, service, condition, changing(service))
+}
+
+// meets is like Meets. If onlyCurrent is set, only tasks of the current revision count.
+func meets(s state.Snapshot, service *warrenv1.Service, condition warrenv1.DependencyCondition, onlyCurrent bool) (met bool, task *warrenv1.Task, problem string) {
+	if slot.Succeeded(service, service.GetRevision()) {
+		return true, nil, ""
+	}
 	if specs.IsJob(service.GetSpec()) {
 		if ended, met := jobMeets(service, condition); ended || met {
 			return met, nil, service.GetJob().GetMessage()
@@ -25,17 +35,17 @@ func Meets(s state.Snapshot, service *warrenv1.Service, condition warrenv1.Depen
 	slots := slot.Of(s, service.GetMeta().GetId())
 	wanted := demandOf(s, service, slots)
 	missing := int(wanted.size())
-	if condition != warrenv1.DependencyCondition_DEPENDENCY_CONDITION_HEALTHY && condition != warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED {
+	if condition != warrenv1.DependencyCondition_DEPENDENCY_CONDITION_HEALTHY && condition != completed {
 		missing = min(missing, 1)
 	}
-	if specs.IsJob(service.GetSpec()) && condition == warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED {
+	if specs.IsJob(service.GetSpec()) && condition == completed {
 		missing++ // the run must have ended, too
 	}
 	for i := range slots {
 		if !wanted.includes(&slots[i]) {
 			continue
 		}
-		if slotMeets(service, &slots[i], condition) {
+		if slotMeets(service, &slots[i], condition, onlyCurrent) {
 			missing--
 		} else if task == nil {
 			task, problem = problemOf(service, &slots[i])
@@ -53,24 +63,28 @@ func Completed(s state.Snapshot, service *warrenv1.Service) bool {
 	if specs.IsJob(service.GetSpec()) {
 		return specs.JobEnded(service) && service.GetJob().GetState() == warrenv1.JobState_JOB_STATE_COMPLETE
 	}
-	switch service.GetSpec().GetTask().GetRestart().GetCondition() {
-	case warrenv1.RestartCondition_RESTART_CONDITION_ON_FAILURE, warrenv1.RestartCondition_RESTART_CONDITION_NONE:
-		met, _, _ := Meets(s, service, warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED)
-		return met
+	if !MayComplete(service) {
+		return false
 	}
-	return false
+	met, _, _ := Meets(s, service, completed)
+	return met
 }
 
 // slotMeets reports whether a slot has a task that meets a condition.
-func slotMeets(service *warrenv1.Service, s *slot.Slot, condition warrenv1.DependencyCondition) bool {
+func slotMeets(service *warrenv1.Service, s *slot.Slot, condition warrenv1.DependencyCondition, onlyCurrent bool) bool {
+	has := func(reached func(*warrenv1.Task) bool) bool {
+		return slices.ContainsFunc(s.Live, func(t *warrenv1.Task) bool {
+			return reached(t) && (!onlyCurrent || t.GetRevision() == service.GetRevision())
+		})
+	}
 	switch condition {
 	case warrenv1.DependencyCondition_DEPENDENCY_CONDITION_HEALTHY:
-		return len(s.Live) > 0 && slot.Serving(s.Live[0])
-	case warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED:
+		return has(slot.Serving)
+	case completed:
 		return succeeded(service, s)
 	}
 	// A program that only runs for a moment may have ended already.
-	return len(s.Live) > 0 && slot.Running(s.Live[0]) || succeeded(service, s)
+	return has(slot.Running) || succeeded(service, s)
 }
 
 // succeeded reports whether the program of a slot has ended with exit code 0. It also returns true

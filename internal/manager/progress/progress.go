@@ -55,7 +55,7 @@ func count(s state.Snapshot, service *warrenv1.Service, slots []slot.Slot, wante
 			// The service has not converged while a new task does not run yet: the old task may
 			// still run on a node that it must leave.
 			settled = settled && slot.Running(t) && m.moveReason(t) == ""
-			if !slot.Running(t) {
+			if !slot.Running(t) || s.Node(t.GetNodeId()).GetStatus().GetState() == warrenv1.NodeState_NODE_STATE_DOWN {
 				continue
 			}
 			p.Running++
@@ -73,9 +73,12 @@ func count(s state.Snapshot, service *warrenv1.Service, slots []slot.Slot, wante
 	}
 	p.Converged = rolledOut(service) && settled &&
 		p.Desired == p.Running && p.Running == p.Updated && p.Updated == serving && p.Stopping == 0
+	if p.RunsToEnd = RunsToEnd(s, service); p.RunsToEnd {
+		p.Converged = rolledOut(service) && p.Running+p.Stopping == 0 && Completed(s, service)
+	}
 	if !p.Converged {
 		e := latestExplanation(service, slots, wanted, m)
-		if of := rolloutExplanation(service); of.text != "" && (e.text == "" || held(service)) {
+		if of := rolloutExplanation(service); of.text != "" && (e.text == "" || rolloutWaits(service)) {
 			e = of
 		}
 		explain(p, service, e)
@@ -116,13 +119,13 @@ func rolledOut(service *warrenv1.Service) bool {
 	return r.GetTo() == service.GetRevision() && r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_COMPLETE
 }
 
-// held reports whether the current rollout waits for a user to resume or promote it.
-func held(service *warrenv1.Service) bool {
-	switch service.GetRollout().GetState() {
-	case warrenv1.RolloutState_ROLLOUT_STATE_PAUSED, warrenv1.RolloutState_ROLLOUT_STATE_WAITING:
-		return service.GetRollout().GetTo() == service.GetRevision()
-	}
-	return false
+// rolloutWaits reports whether the current rollout waits: for a user to resume or promote it, for other
+// services, or for unavailable tasks.
+func rolloutWaits(service *warrenv1.Service) bool {
+	r := service.GetRollout()
+	waits := r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_PAUSED || r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_WAITING ||
+		len(r.GetAwaited()) > 0 || r.GetReason().GetCode() == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE
+	return waits && r.GetTo() == service.GetRevision()
 }
 
 // alive reports whether a slot has a task that has not ended. If a slot is neither desired nor
@@ -167,6 +170,6 @@ func describe(service *warrenv1.Service, t *warrenv1.Task) *warrenv1.SlotProgres
 		Slot: t.GetSlot(), NodeId: t.GetNodeId(), TaskId: t.GetMeta().GetId(),
 		State: status.GetState(), Attempt: status.GetAttempt(),
 		Current: t.GetRevision() == service.GetRevision(),
-		Message: message,
+		Message: message, Held: t.GetHeld(), Prepared: t.GetHeld() && status.GetPrepared(),
 	}
 }

@@ -314,7 +314,7 @@ func (d *decision) onNode(s *slot.Slot, n *warrenv1.Node, rules *placement.Rules
 // fill creates a task in a slot without a live task, unless the slot needs no more tasks or must
 // wait after a failure.
 func (d *decision) fill(s *slot.Slot) {
-	if len(s.Live) > 0 || d.full() {
+	if len(s.Live) > 0 || d.full() || slot.Undecided(d.service) {
 		return
 	}
 	revision := s.Next(d.service)

@@ -16,7 +16,7 @@ import (
 
 // maxSteps limits how many changes to a rollout's record one decision makes. A change never
 // reverses an earlier one, so a few changes are always enough.
-const maxSteps = 8
+const maxSteps = 12
 
 // result is a decision about one service.
 type result struct {
@@ -25,6 +25,8 @@ type result struct {
 	// underway reports whether a task of the service is being replaced or must be replaced. If so,
 	// the loop must react to every change of the service's tasks.
 	underway bool
+	// awaited are the other services for which the rollout waits.
+	awaited []*warrenv1.AwaitedService
 }
 
 // decide returns the writes that advance the rollout of one service and replace its tasks. It first
@@ -62,7 +64,11 @@ func decide(s state.Snapshot, serviceID string, now, leadingSince time.Time, new
 	if d.underway {
 		d.wakeAt(v.nextGoodAt)
 	}
-	return result{d.transaction, d.wake, d.underway}
+	decided := result{transaction: d.transaction, wake: d.wake, underway: d.underway}
+	if d.awaiting() {
+		decided.awaited = service.GetRollout().GetAwaited()
+	}
+	return decided
 }
 
 // decision collects the writes for one service. They depend on the survey of the service's slots.
@@ -78,8 +84,10 @@ type decision struct {
 	candidates   []candidate
 	// updating counts the slots that are being updated, moving counts the slots whose task is being
 	// moved from its node, and notServing counts the slots that have no serving task for another
-	// reason.
-	updating, moving, notServing int
+	// reason. closedWaiting counts those slots of all three numbers whose node is down.
+	updating, moving, notServing, closedWaiting int
+	// holds is the result of mayHold, or nil before its first call.
+	holds *bool
 }
 
 // recordOutcome compares a rollout's record before and after a change. If the change has ended the
@@ -102,7 +110,7 @@ func (d *decision) writeRecord(stored *warrenv1.Service, failures map[uint64]str
 	if d.service != stored {
 		d.checked[state.KeyOf(stored)] = true
 		state.Update(d.transaction, stored, func(s *warrenv1.Service) {
-			s.Rollout = d.service.GetRollout()
+			s.Rollout, s.SucceededRevisions = d.service.GetRollout(), d.service.GetSucceededRevisions()
 			if d.service.GetRevision() != stored.GetRevision() {
 				s.Spec, s.Revision = d.service.GetSpec(), d.service.GetRevision()
 				s.PreviousRevision, s.LastRevision = d.service.GetPreviousRevision(), d.service.GetLastRevision()
@@ -138,6 +146,7 @@ func (d *decision) processSlots() {
 			break
 		}
 		switch p := &d.slots[i]; {
+		case d.processHeld(p):
 		case d.sideBySide:
 			d.processSideBySide(p)
 		default:

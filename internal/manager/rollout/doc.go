@@ -9,6 +9,10 @@
 // policy allows at a time (replace.go). If a slot has two live tasks, only this loop decides which
 // of them stops.
 //
+// A rollout waits for the services in depends_on (awaited.go). With stop-first order, a node prepares
+// the new task before the old one stops (held.go), and only if the application can spare the old task
+// (unavailable.go).
+//
 // The loop never changes a slot without a live task: the replicas loop fills such slots. Package
 // policy returns the rules that apply to a service, and package shares returns how the service's
 // connections are divided between revisions.

@@ -66,7 +66,7 @@ func (d *dueChecker) due(t *warrenv1.Task) trigger {
 
 // replacesOutdated reports whether the service's rollout is replacing outdated tasks now.
 func (d *dueChecker) replacesOutdated() bool {
-	return underway(d.service) && d.service.GetRollout().GetState() == warrenv1.RolloutState_ROLLOUT_STATE_RUNNING
+	return underway(d.service) && d.service.GetRollout().GetState() == running
 }
 
 // moveTrigger returns why a live task may not stay on its node, or notDue. The slots of a global

@@ -39,6 +39,9 @@ type evaluator struct {
 	// mayComplete is set if tasks of the service may end by themselves. A task that has completed
 	// then counts as good.
 	mayComplete bool
+	// runsToEnd is set if they are meant to end. Only a task that has completed is good then, and only a
+	// task that the node does not restart any more has failed.
+	runsToEnd bool
 }
 
 // goodAt returns the time at which a serving task will have served for the monitor time. If the
@@ -65,7 +68,7 @@ func (e *evaluator) goodAt(t *warrenv1.Task) time.Time {
 
 // good reports whether a task has served for the monitor time.
 func (e *evaluator) good(t *warrenv1.Task, now time.Time) bool {
-	return slot.Serving(t) && !e.goodAt(t).After(now)
+	return slot.Serving(t) && !e.runsToEnd && !e.goodAt(t).After(now)
 }
 
 // failed reports whether a task counts as a failure of its rollout. A task counts as a failure if
@@ -89,6 +92,9 @@ func (e *evaluator) failed(t *warrenv1.Task) bool {
 		if e.mayComplete {
 			return false
 		}
+	}
+	if e.runsToEnd {
+		return ended
 	}
 	failureWindow := e.failureWindow
 	if status.GetHealth() != nil {

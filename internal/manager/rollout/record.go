@@ -10,7 +10,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/manager/progress"
 	"github.com/cuemby/warren/internal/manager/rollout/policy"
+	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
@@ -30,6 +32,9 @@ const (
 // nothing to change. It adds new information about failed revisions to the map `failures`.
 func (v *survey) next(failures map[uint64]string) *warrenv1.Service {
 	r := v.service.GetRollout()
+	if next := v.recordSuccess(); next != nil {
+		return next
+	}
 	switch {
 	case v.unstarted:
 		return v.completeUnstarted()
@@ -53,7 +58,13 @@ func (v *survey) next(failures map[uint64]string) *warrenv1.Service {
 		if next := v.pause(); next != nil {
 			return next
 		}
+		if v.awaiting() {
+			return v.await(failures)
+		}
 		if next := v.trackClosed(); next != nil {
+			return next
+		}
+		if next := v.trackBlocked(); next != nil {
 			return next
 		}
 		if next := v.trackMissing(); next != nil {
@@ -122,6 +133,9 @@ func (v *survey) startRollout() *warrenv1.Service {
 	if r.From == to {
 		r.From = was.GetFrom()
 	}
+	if !r.Rollback && !v.unstarted {
+		r.Awaited = progress.Awaited(v.snapshot, v.service)
+	}
 	changed := proto.CloneOf(v.service)
 	changed.Rollout = r
 	keepShares(was, changed)
@@ -141,7 +155,7 @@ func (v *survey) completeUnstarted() *warrenv1.Service {
 	}
 	return withRollout(service, func(r *warrenv1.Rollout) {
 		v.setState(r, complete, nil)
-		r.Weight = 0
+		r.Weight, r.Awaited = 0, nil
 	})
 }
 
@@ -180,18 +194,31 @@ func (v *survey) pause() *warrenv1.Service {
 	})
 }
 
-// trackClosed stops the progress deadline while no slot can take part in the rollout. The deadline
-// starts again when the first node returns.
+// trackClosed stops the progress deadline while the rollout waits for nodes. The deadline starts again
+// when the rollout can continue.
 func (v *survey) trackClosed() *warrenv1.Service {
-	if v.allClosed() == (v.service.GetRollout().GetAdvancedAt() == nil) {
+	if v.waitsForNodes() == (v.service.GetRollout().GetAdvancedAt() == nil) {
 		return nil
 	}
 	return withRollout(v.service, func(r *warrenv1.Rollout) {
 		r.AdvancedAt = nil
-		if !v.allClosed() {
+		if !v.waitsForNodes() {
 			r.AdvancedAt = timestamppb.New(v.now)
 		}
 	})
+}
+
+func (v *survey) waitsForNodes() bool { return v.allClosed() || v.blocked }
+
+// trackBlocked records why a blocked rollout waits, and removes this reason afterwards.
+func (v *survey) trackBlocked() *warrenv1.Service {
+	switch code := v.service.GetRollout().GetReason().GetCode(); {
+	case v.blocked:
+		return v.withReason(v.unavailableReason())
+	case code == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE:
+		return v.withReason(nil)
+	}
+	return nil
 }
 
 // trackMissing records since when new tasks are missing in a step in which all of them were good, for example
@@ -253,9 +280,17 @@ func (v *survey) handleFailure(failures map[uint64]string) *warrenv1.Service {
 		}
 		why.GetRollout().Consequence = warrenv1.RolloutConsequence_ROLLOUT_CONSEQUENCE_CONTINUES
 		return withRollout(v.service, func(r *warrenv1.Rollout) { r.Failed, r.Message, r.Reason = failed, reason.Text(why), why })
-	case v.policy.Action == warrenv1.FailureAction_FAILURE_ACTION_ROLLBACK:
-		if to := v.rollbackTarget(); to != 0 {
-			failures[r.GetTo()] = reason.Text(why)
+	}
+	return v.fail(why, failed, failures)
+}
+
+// fail rolls back a failed rollout if the policy says so, and pauses it otherwise. The parameter `failed`
+// is the number of slots with a failed task.
+func (v *survey) fail(why *warrenv1.Reason, failed uint32, failures map[uint64]string) *warrenv1.Service {
+	if v.policy.Action == warrenv1.FailureAction_FAILURE_ACTION_ROLLBACK {
+		// An earlier migration that has not succeeded must not run again.
+		if to := v.rollbackTarget(); to != 0 && (!v.runsToEnd || slot.Succeeded(v.service, to)) {
+			failures[v.service.GetRollout().GetTo()] = reason.Text(why)
 			return v.rollBack(to, why)
 		}
 		why.GetRollout().Consequence = warrenv1.RolloutConsequence_ROLLOUT_CONSEQUENCE_NO_ROLLBACK
@@ -281,7 +316,8 @@ func (v *survey) failureReason(failed uint32) *warrenv1.Reason {
 	if why := v.requestFailure(); why != nil {
 		return why
 	}
-	if r.GetState() != running || v.unfinished == 0 {
+	// A migration may take long. To stop it in the middle would do more harm than to wait.
+	if r.GetState() != running || v.unfinished == 0 || v.blocked || v.working {
 		return nil
 	}
 	since := times.Later(r.GetAdvancedAt().AsTime(), v.lastGood)
@@ -302,6 +338,7 @@ func (v *survey) failureReason(failed uint32) *warrenv1.Reason {
 func (v *survey) nameTask(why *warrenv1.RolloutReason, t *warrenv1.Task) {
 	if t != nil {
 		why.Task, why.TaskProblem = lifecycle.Name(t, v.snapshot.Hostname(t.GetNodeId())), reason.Clip(problem(t))
+		why.TaskId = t.GetMeta().GetId()
 	}
 }
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cuemby/warren/internal/manager/rollout/policy"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/times"
-	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // startReplacements starts as many replacements as the policy allows at a time.
@@ -31,7 +31,7 @@ func (d *decision) startReplacements() {
 			if lastTaskFailed(c.Slot, d.service.GetRevision()) || d.policy.StopFirst && hadTask(c.Slot) {
 				d.notServing++
 			}
-		case d.atLimit(c):
+		case d.atLimit(c), d.policy.StopFirst && !d.canSpare(c.slotState, c.trigger):
 		case d.mustWait(c):
 		default:
 			d.countStarted(c)
@@ -44,8 +44,7 @@ func (d *decision) startReplacements() {
 // also if there is no rollout. In the second case, the outdated tasks are left over from an earlier
 // rollout.
 func (d *decision) mayUpdate() bool {
-	r := d.service.GetRollout()
-	return !underway(d.service) || r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_RUNNING
+	return !underway(d.service) || policy.Replacing(d.service.GetRollout())
 }
 
 // atLimit reports whether as many replacements as allowed are already in progress.
@@ -58,6 +57,9 @@ func (d *decision) atLimit(c candidate) bool {
 		busy := d.updating + d.notServing
 		if d.policy.StopFirst {
 			busy += d.moving
+		}
+		if d.countsMissing() {
+			busy -= d.closedWaiting // canSpare counts them, and lets the update repair other slots
 		}
 		// Until the revision's image digest is known, only one task starts, to find out the digest.
 		blind := d.started > 0 && !d.images.digestKnown(d.service.GetRevision())
@@ -136,13 +138,12 @@ func (c candidate) urgency() int {
 	return 4
 }
 
-// replace starts the replacement of a task. With stop-first order, it stops the old task. With
-// start-first order, it creates the new task. If the old task runs, it usually stops later, when
-// the new one serves.
+// replace starts the replacement of a task. With start-first order, it creates the new task. If
+// the old task runs, it usually stops later, when the new one serves.
 func (d *decision) replace(c candidate) {
 	switch {
 	case d.policy.StopFirst:
-		d.stop(c.task)
+		d.stopLast(c)
 	case slot.Running(c.task) && (c.trigger > outdated || len(c.leaving) == 0):
 		d.dependOn(c.task)
 		d.create(c.Key, d.nextRevision(c))
@@ -169,7 +170,7 @@ func (d *decision) replaceNow(c candidate) {
 func (d *decision) nextRevision(c candidate) uint64 {
 	r := d.service.GetRollout()
 	if c.trigger > outdated && underway(d.service) &&
-		(r.GetState() != warrenv1.RolloutState_ROLLOUT_STATE_RUNNING || !d.firstBatchGood() || d.failed > 0) {
+		(!policy.Replacing(r) || !d.firstBatchGood() || d.failed > 0) {
 		return c.task.GetRevision()
 	}
 	return d.service.GetRevision()

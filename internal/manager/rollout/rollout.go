@@ -3,6 +3,8 @@ package rollout
 import (
 	"cmp"
 	"iter"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/loop"
@@ -15,12 +17,12 @@ import (
 var declaration = loop.Declaration{
 	Name: "rollout",
 	Decides: "which tasks are replaced now: those of an old revision, on a drained node, or where the placement no longer allows them; " +
-		"how far a rollout has come, and when it is rolled back; which image digest a revision stands for, and for which platforms the image exists",
+		"how far a rollout has come, for what it waits, and when it is rolled back; which image digest a revision stands for, and for which platforms the image exists",
 	Inputs: []statev1.Table{statev1.Table_TABLE_SERVICE, statev1.Table_TABLE_NODE, statev1.Table_TABLE_TASK},
 	Outputs: []loop.Output{
-		{Table: statev1.Table_TABLE_TASK, Create: true, Update: []string{"desired"}}, // only in slots with a live task
+		{Table: statev1.Table_TABLE_TASK, Create: true, Update: []string{"desired", "held"}}, // only in slots with a live task
 		{Table: statev1.Table_TABLE_SERVICE, Update: []string{
-			"rollout", "written_at",
+			"rollout", "succeeded_revisions", "written_at",
 			// Users write these fields, too. The loop writes them when it rolls back a service.
 			"spec.task", "spec.endpoint.ports", "spec.routes", "revision", "previous_revision", "last_revision", "revision_ports", "written_by", "reverted", "trace",
 		}},
@@ -31,7 +33,7 @@ var declaration = loop.Declaration{
 // New returns the control loop of a manager that became the leader at leadingSince. It calls newID
 // for the id of each task that it creates.
 func New(newID func() string, leadingSince time.Time) loop.Loop {
-	r := &rollouts{underway: map[string]bool{}}
+	r := &rollouts{underway: map[string]bool{}, awaited: map[string][]*warrenv1.AwaitedService{}}
 	return &loop.Keyed{
 		Declaration: declaration,
 		All:         all,
@@ -43,6 +45,9 @@ func New(newID func() string, leadingSince time.Time) loop.Loop {
 			} else {
 				delete(r.underway, key)
 			}
+			if r.awaited[key] = decided.awaited; len(decided.awaited) == 0 {
+				delete(r.awaited, key)
+			}
 			return decided.transaction, decided.wake
 		},
 	}
@@ -50,7 +55,41 @@ func New(newID func() string, leadingSince time.Time) loop.Loop {
 
 // rollouts remembers which services have tasks to replace, so that the loop can ignore changes of
 // other services' tasks. This affects only how often the loop decides, not what it decides.
-type rollouts struct{ underway map[string]bool }
+type rollouts struct {
+	underway map[string]bool
+	// awaited contains the services for which the rollout of a service waits, by the id of the latter.
+	awaited map[string][]*warrenv1.AwaitedService
+}
+
+// awaiting yields the ids of the services whose rollouts wait for the service with this name. An empty
+// name stands for any service. It returns false if yield does.
+func (r *rollouts) awaiting(name string, yield func(string) bool) bool {
+	if len(r.awaited) == 0 {
+		return true
+	}
+	named := func(a *warrenv1.AwaitedService) bool { return name == "" || a.GetService() == name }
+	for _, id := range slices.Sorted(maps.Keys(r.awaited)) {
+		if slices.ContainsFunc(r.awaited[id], named) && !yield(id) {
+			return false
+		}
+	}
+	return true
+}
+
+// mustComplete yields the ids of the services that must complete for a service, before or after its
+// change. Whether they run to their end may have changed. It returns false if yield does.
+func mustComplete(s state.Snapshot, c state.Change, yield func(string) bool) bool {
+	before, _ := c.Before.(*warrenv1.Service)
+	after, _ := c.After.(*warrenv1.Service)
+	for _, d := range slices.Concat(before.GetSpec().GetDependsOn(), after.GetSpec().GetDependsOn()) {
+		other := s.ServiceByName(d.GetService())
+		if d.GetCondition() == warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED && other != nil &&
+			!specs.IsJob(other.GetSpec()) && !yield(other.GetMeta().GetId()) {
+			return false
+		}
+	}
+	return true
+}
 
 func all(s state.Snapshot) iter.Seq[string] {
 	return func(yield func(string) bool) {
@@ -66,10 +105,14 @@ func (r *rollouts) affected(s state.Snapshot, c state.Change) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		switch o := cmp.Or(c.After, c.Before).(type) {
 		case *warrenv1.Service:
-			if !specs.IsJob(o.GetSpec()) { // for a job, only the reports of its tasks matter
+			// For a job, only the reports of its tasks matter.
+			if r.awaiting(o.GetSpec().GetName(), yield) && mustComplete(s, c, yield) && !specs.IsJob(o.GetSpec()) {
 				yield(o.GetMeta().GetId())
 			}
 		case *warrenv1.Node:
+			if !r.awaiting("", yield) { // nodes determine how many tasks a global service needs
+				return
+			}
 			for t := range s.TasksByNode(o.GetMeta().GetId()) {
 				if !yield(t.GetServiceId()) {
 					return
@@ -78,11 +121,19 @@ func (r *rollouts) affected(s state.Snapshot, c state.Change) iter.Seq[string] {
 		case *warrenv1.Task:
 			before, _ := c.Before.(*warrenv1.Task)
 			after, _ := c.After.(*warrenv1.Task)
-			if r.underway[o.GetServiceId()] || after != nil && (mayBeDue(s, before, after) || imageFound(s, before, after)) {
+			if !r.awaiting(o.GetServiceName(), yield) {
+				return
+			}
+			if r.underway[o.GetServiceId()] || after != nil && (mayBeDue(s, before, after) || imageFound(s, before, after) || completed(s, after)) {
 				yield(o.GetServiceId())
 			}
 		}
 	}
+}
+
+// completed reports whether a task of a service that is no job has ended with exit code 0.
+func completed(s state.Snapshot, t *warrenv1.Task) bool {
+	return t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_COMPLETE && !specs.IsJob(s.Service(t.GetServiceId()).GetSpec())
 }
 
 // mayBeDue reports whether a change of a task may require the task's replacement. This is possible

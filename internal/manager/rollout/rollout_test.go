@@ -315,7 +315,7 @@ func TestRollingUpdateReplacesTasks(t *testing.T) {
 		{"stop-first, failed task without room before the update", []state.Object{web(at(2), stopFirst), n1, task("a", 1), task("b", 2), task("c", 3, stateIs(hasFailed)), task("c1", 3, unplaced)},
 			[]string{"remove c1", "create web.3@2"}, deadline},
 		{"stop-first, lost task without room before the update", []state.Object{web(at(2), stopFirst), n1, task("a", 1), task("b", 2), task("c", 3, stateIs(isLost), notWanted), task("c1", 3, unplaced)},
-			[]string{"remove c1", "create web.3@2", "shutdown a"}, deadline},
+			[]string{"remove c1", "create web.3@2"}, deadline},
 		{"middle revision not running", []state.Object{web(at(3)), n1, task("a", 1), task("a2", 1, of2, stateIs(isPreparing))},
 			[]string{"shutdown a2", "create web.1@3"}, deadline},
 		{"middle revision serving", []state.Object{web(at(3)), n1, task("a", 1), task("a2", 1, of2)},

@@ -68,7 +68,7 @@ func (v *survey) addSideBySide(s *slot.Slot, paired bool) {
 			v.countSlot(&p)
 		}
 	}
-	if !paired && len(s.Live) == 1 && s.Live[0].GetRevision() == v.service.GetRollout().GetFrom() && v.moveTrigger(s.Live[0]) == notDue && !v.images.runsOtherImage(s.Live[0]) {
+	if !paired && len(s.Live) == 1 && !s.Live[0].GetHeld() && s.Live[0].GetRevision() == v.service.GetRollout().GetFrom() && v.moveTrigger(s.Live[0]) == notDue && !v.images.runsOtherImage(s.Live[0]) {
 		return // the usual case
 	}
 	v.slots = append(v.slots, p)

@@ -126,6 +126,7 @@ func (d *decision) addCandidate(p *slotState, t *warrenv1.Task, why trigger) {
 // moving or notServing. If the policy allows some slots to fail, a failed slot does not delay other
 // slots.
 func (d *decision) countWaiting(p *slotState) {
+	before := d.updating + d.moving + d.notServing
 	switch {
 	case p.failed:
 	case len(p.Live) == 0 && wasReplaced(p.Slot), len(p.outdated) > 0:
@@ -139,6 +140,9 @@ func (d *decision) countWaiting(p *slotState) {
 		d.updating++
 	case d.delaysOthers(p.Slot, p.updated[0]):
 		d.notServing++
+	}
+	if p.closed {
+		d.closedWaiting += d.updating + d.moving + d.notServing - before
 	}
 }
 

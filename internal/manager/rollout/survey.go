@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cuemby/warren/internal/manager/progress"
 	"github.com/cuemby/warren/internal/manager/rollout/policy"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -22,8 +23,8 @@ type survey struct {
 	// element for each slot, which is true if the slot gets tasks of both revisions.
 	sideBySide bool
 	paired     []bool
-	// active is set if a rollout is underway and not paused. New tasks are then monitored, and
-	// failures count.
+	// active is set if a rollout is underway, is not paused and waits for no other service. New tasks
+	// are then monitored, and failures count.
 	active bool
 	// unstarted is set if the service waits for other services, and none of its tasks was ever sent
 	// to a node.
@@ -41,6 +42,15 @@ type survey struct {
 	closed int
 	// withoutRoom is the number of slots whose new task waits for room and has never run.
 	withoutRoom int
+
+	// availability is set only with stop-first order. blocked is set if the rollout waits because too
+	// many slots are missing.
+	availability availability
+	blocked      bool
+	// These fields are set only if the service runs to its end: the number of slots whose program has
+	// succeeded, and whether a program is in its first attempt.
+	succeeded int
+	working   bool
 
 	// lastStart is when the latest replacement started. It is set only if the policy has a delay.
 	lastStart time.Time
@@ -71,6 +81,8 @@ type slotState struct {
 	closed bool
 	// paired is set if the slot gets tasks of both revisions.
 	paired bool
+	// missing is set if the slot is missing from the application: see availability.
+	missing bool
 }
 
 // newSurvey examines a service's slots, and compares them with the record of the rollout in
@@ -82,26 +94,34 @@ func newSurvey(s state.Snapshot, service *warrenv1.Service, slots []slot.Slot, i
 		policy:     p,
 		evaluator: evaluator{
 			monitor: p.Monitor, failureWindow: p.Monitor, probing: longestProbing(service.GetSpec().GetTask().GetHealth()),
-			ignoreBefore: r.GetSince().AsTime(), leadingSince: leadingSince, mayComplete: mayComplete(service),
+			ignoreBefore: r.GetSince().AsTime(), leadingSince: leadingSince,
+			mayComplete: progress.MayComplete(service), runsToEnd: progress.RunsToEnd(s, service),
 		},
+	}
+	if v.runsToEnd && !policy.SideBySide(service) {
+		v.policy.StopFirst = true // two migrations must never run at the same time
 	}
 	v.unstarted = specs.AwaitsDependencies(service) && slot.NeverStarted(slots)
 	if underway(service) {
 		v.sideBySide = policy.SideBySide(service)
 		v.unlimited = v.sideBySide
-		v.active = r.GetState() != warrenv1.RolloutState_ROLLOUT_STATE_PAUSED
-		v.underway = v.active
+		v.underway = r.GetState() != paused
+		v.active = v.underway && !v.awaiting()
 	}
 	if v.sideBySide {
 		v.paired = v.slotsWithBoth(slots)
 	}
 	for i := range slots {
+		if v.runsToEnd {
+			v.countSuccess(&slots[i])
+		}
 		if v.sideBySide {
 			v.addSideBySide(&slots[i], v.paired[i])
 		} else {
 			v.addSlot(&slots[i])
 		}
 	}
+	v.blocked = v.isBlocked()
 	if v.good == 0 {
 		v.unfinished += v.withoutRoom // the new revision is untested until one of its tasks runs
 	}
@@ -114,16 +134,6 @@ func newSurvey(s state.Snapshot, service *warrenv1.Service, slots []slot.Slot, i
 
 // allClosed reports whether the rollout must wait for nodes, because no slot can take part in it.
 func (v *survey) allClosed() bool { return v.active && v.counted == 0 && v.closed > 0 }
-
-// mayComplete reports whether the service's tasks may end by themselves: a task that has completed
-// is then not replaced.
-func mayComplete(service *warrenv1.Service) bool {
-	switch service.GetSpec().GetTask().GetRestart().GetCondition() {
-	case warrenv1.RestartCondition_RESTART_CONDITION_ON_FAILURE, warrenv1.RestartCondition_RESTART_CONDITION_NONE:
-		return true
-	}
-	return false
-}
 
 // addSlot adds one slot to the survey.
 func (v *survey) addSlot(s *slot.Slot) {
@@ -138,10 +148,11 @@ func (v *survey) addSlot(s *slot.Slot) {
 	if p.closed = v.isClosed(&p); p.closed {
 		v.countClosed(&p)
 	}
-	v.underway = v.underway || len(s.Live) > 1 || len(p.updated) == 0 && !p.closed
+	v.underway = v.underway || len(s.Live) > 1 || len(p.updated) == 0 && !p.closed || s.Live[0].GetHeld()
 	if v.active && !p.closed {
 		v.countSlot(&p)
 	}
+	v.countAvailability(&p)
 	if len(s.Live) == 1 && len(p.updated) == 1 && v.reliable(&p, p.updated[0]) {
 		return // the usual case
 	}
@@ -232,6 +243,7 @@ func (v *survey) addEmptySlot(p *slotState) {
 	if v.active {
 		v.countSlot(p)
 	}
+	v.countAvailability(p)
 	if p.Done(v.service, v.service.GetRevision()) {
 		return
 	}
@@ -304,7 +316,7 @@ func (v *survey) countSlot(p *slotState) {
 // of this revision has ended by itself. A task that has failed never replaces a live task, even if
 // the restart policy does not restart failed tasks.
 func (v *survey) finished(p *slotState) bool {
-	return p.Done(v.service, v.service.GetRevision()) &&
+	return slot.Succeeded(v.service, v.service.GetRevision()) || p.Done(v.service, v.service.GetRevision()) &&
 		(len(p.Live) == 0 || p.Ended[0].GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_COMPLETE)
 }
 

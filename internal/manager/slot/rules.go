@@ -2,6 +2,7 @@ package slot
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -29,25 +30,35 @@ func StopFirst(service *warrenv1.Service) bool { return policy.StopFirst(service
 
 // Next returns the revision for the next task of a slot without a live task. This is usually the
 // service's current revision. Until a rollout reaches the slot, the next task has the revision of
-// the slot's previous task in three cases: the previous task was lost, the rollout is not running,
-// or the rollout keeps both revisions side by side.
+// the slot's previous task in three cases: the previous task was lost, the rollout is not running
+// or waits for other services, or the rollout keeps both revisions side by side.
 func (s *Slot) Next(service *warrenv1.Service) uint64 {
 	current, r := service.GetRevision(), service.GetRollout()
 	started := cmp.Or(r.GetTo(), 1) == current
 	if started && !policy.Underway(r) {
 		return current
 	}
-	keeps := started && r.GetFrom() != 0 && (r.GetState() != warrenv1.RolloutState_ROLLOUT_STATE_RUNNING || policy.SideBySide(service))
+	keeps := started && r.GetFrom() != 0 && (!policy.Replacing(r) || policy.SideBySide(service))
 	last := s.last()
 	switch {
 	case last == nil && keeps:
 		return r.GetFrom()
+	case keeps && len(r.GetAwaited()) > 0 && last.GetRevision() == current && !s.Done(service, current):
+		return r.GetFrom() // the task is left from an earlier rollout to this revision
 	case last == nil:
 		return current
 	case last.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_LOST, keeps:
 		return last.GetRevision()
 	}
 	return current
+}
+
+// Undecided reports whether the slots of a service must stay empty for a moment: the service has a new
+// revision, and the rollout loop has not decided yet whether this revision waits for other services.
+func Undecided(service *warrenv1.Service) bool {
+	r := service.GetRollout()
+	started := cmp.Or(r.GetTo(), 1) == service.GetRevision() && r.GetState() != warrenv1.RolloutState_ROLLOUT_STATE_ABANDONED
+	return !started && len(service.GetSpec().GetDependsOn()) > 0
 }
 
 // last returns the latest task of the slot that is being stopped or has ended, or nil.
@@ -62,8 +73,12 @@ func (s *Slot) last() *warrenv1.Task {
 }
 
 // Done reports whether a slot needs no more tasks of a revision: the last task is of that revision
-// and ended by itself, and the restart policy does not require another one.
+// and ended by itself, and the restart policy does not require another one. A revision that has
+// succeeded as a migration never needs another task.
 func (s *Slot) Done(service *warrenv1.Service, revision uint64) bool {
+	if Succeeded(service, revision) {
+		return true
+	}
 	if len(s.Ended) == 0 || s.Ended[0].GetRevision() != revision {
 		return false
 	}
@@ -71,11 +86,24 @@ func (s *Slot) Done(service *warrenv1.Service, revision uint64) bool {
 	failed := s.Ended[0].GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_FAILED
 	switch service.GetSpec().GetTask().GetRestart().GetCondition() {
 	case warrenv1.RestartCondition_RESTART_CONDITION_NONE:
-		return completed || failed
+		return completed || failed && !triesAgain(service.GetRollout(), s.Ended[0])
 	case warrenv1.RestartCondition_RESTART_CONDITION_ON_FAILURE:
 		return completed
 	}
 	return false
+}
+
+// Succeeded reports whether the programs of a revision have succeeded while another service waited
+// for this.
+func Succeeded(service *warrenv1.Service, revision uint64) bool {
+	return slices.Contains(service.GetSucceededRevisions(), revision) && service.GetSpec().GetReplicated() != nil
+}
+
+// triesAgain reports whether the rollout to the revision of the failed task t was started or resumed
+// after the failure.
+func triesAgain(r *warrenv1.Rollout, t *warrenv1.Task) bool {
+	return policy.Replacing(r) && !r.GetRollback() && r.GetTo() == t.GetRevision() &&
+		t.GetMeta().GetUpdatedAt().AsTime().Before(r.GetSince().AsTime())
 }
 
 // NotBefore returns the earliest time for another task of a revision in the slot. It returns the

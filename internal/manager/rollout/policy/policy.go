@@ -83,6 +83,12 @@ func Underway(r *warrenv1.Rollout) bool {
 	return false
 }
 
+// Replacing reports whether a rollout may replace tasks now: it is running, and waits for no other
+// service.
+func Replacing(r *warrenv1.Rollout) bool {
+	return r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_RUNNING && len(r.GetAwaited()) == 0
+}
+
 // SideBySide reports whether a service's rollout now keeps tasks of two revisions side by side.
 // With blue-green, this lasts until the old tasks stop. With canary, it lasts until the last step
 // has ended.

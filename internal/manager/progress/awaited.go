@@ -1,0 +1,137 @@
+package progress
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/cuemby/warren/internal/manager/slot"
+	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/specs"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+const completed = warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED
+
+// RunsToEnd reports whether the programs of a service that is no job are meant to end, like those of a
+// migration: the restart policy lets them end, and another service waits for this.
+func RunsToEnd(s state.Snapshot, service *warrenv1.Service) bool {
+	if specs.IsJob(service.GetSpec()) || !MayComplete(service) {
+		return false
+	}
+	waits := func(d *warrenv1.Dependency) bool {
+		return d.GetCondition() == completed && d.GetService() == service.GetSpec().GetName()
+	}
+	for other := range s.Services() {
+		if slices.ContainsFunc(other.GetSpec().GetDependsOn(), waits) {
+			return true
+		}
+	}
+	return false
+}
+
+// MayComplete reports whether the tasks of a service may end by themselves: a task that has completed
+// is then not replaced.
+func MayComplete(service *warrenv1.Service) bool {
+	switch service.GetSpec().GetTask().GetRestart().GetCondition() {
+	case warrenv1.RestartCondition_RESTART_CONDITION_ON_FAILURE, warrenv1.RestartCondition_RESTART_CONDITION_NONE:
+		return true
+	}
+	return false
+}
+
+// Awaited returns the services in depends_on for which the new revision of a service waits: those that
+// change at the same time, and all that must complete. Call it for the service as a user has written it.
+//
+// Other dependencies do not count, because an update of a client must be possible while its database is
+// unhealthy. But a migration that has failed in an earlier deploy still holds back the release.
+func Awaited(s state.Snapshot, service *warrenv1.Service) (awaited []*warrenv1.AwaitedService) {
+	written := service.GetMeta().GetUpdatedAt().AsTime()
+	for _, d := range service.GetSpec().GetDependsOn() {
+		other := s.ServiceByName(d.GetService())
+		switch {
+		case other == nil || other.GetRemoving():
+		case RolledBackSince(other, written):
+			awaited = append(awaited, &warrenv1.AwaitedService{Service: d.GetService(), Revision: other.GetRollout().GetFrom()})
+		case d.GetCondition() == completed, changing(other), !other.GetMeta().GetCreatedAt().AsTime().Before(written):
+			awaited = append(awaited, &warrenv1.AwaitedService{Service: d.GetService(), Revision: other.GetRevision()})
+		}
+	}
+	return awaited
+}
+
+// RolledBackSince reports whether an update of a service has failed and was rolled back after a time.
+func RolledBackSince(service *warrenv1.Service, at time.Time) bool {
+	return service.GetReverted() && service.GetWrittenBy() == specs.WrittenByWarren &&
+		service.GetRollout().GetStartedAt().AsTime().After(at)
+}
+
+// changing reports whether the current revision of a service is about to replace the earlier ones, or
+// is replacing them now.
+func changing(service *warrenv1.Service) bool {
+	if specs.IsJob(service.GetSpec()) {
+		return !specs.JobEnded(service)
+	}
+	r := service.GetRollout()
+	return cmp.Or(r.GetTo(), 1) != service.GetRevision() || r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_RUNNING ||
+		r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_ABANDONED
+}
+
+// Wait is a condition in depends_on that an awaited service does not meet.
+type Wait struct {
+	Dependency *warrenv1.Dependency
+	// Failed is set if the service will not meet the condition until a user changes something.
+	Failed bool
+	// Task is a task of the service that has a problem, or nil.
+	Task *warrenv1.Task
+}
+
+// WaitFor returns a condition of `service` that the new revision of one of the awaited services does not
+// meet, or nil. A service that has failed takes precedence.
+func WaitFor(s state.Snapshot, service *warrenv1.Service, awaited []*warrenv1.AwaitedService) (first *Wait) {
+	for _, d := range service.GetSpec().GetDependsOn() {
+		i := slices.IndexFunc(awaited, func(a *warrenv1.AwaitedService) bool { return a.GetService() == d.GetService() })
+		other := s.ServiceByName(d.GetService())
+		if i < 0 || other == nil || other.GetRemoving() {
+			continue
+		}
+		if revision := awaited[i].GetRevision(); other.GetReverted() && other.GetRevision() != revision {
+			return &Wait{Dependency: d, Failed: true, Task: lastFailed(s, other, revision)}
+		}
+		met, task, _ := meets(s, other, d.GetCondition(), true)
+		switch {
+		case met:
+		case hasFailed(s, other):
+			return &Wait{Dependency: d, Failed: true, Task: lastFailed(s, other, other.GetRevision())}
+		case first == nil:
+			first = &Wait{Dependency: d, Task: task}
+		}
+	}
+	return first
+}
+
+// hasFailed reports whether Warren has stopped trying to run the current revision of a service.
+func hasFailed(s state.Snapshot, service *warrenv1.Service) bool {
+	r := service.GetRollout()
+	switch {
+	case changing(service):
+		return false
+	case specs.IsJob(service.GetSpec()):
+		return service.GetJob().GetState() != warrenv1.JobState_JOB_STATE_COMPLETE
+	case r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_PAUSED:
+		return r.GetReason().GetCode() != warrenv1.ReasonCode_REASON_CODE_ROLLOUT_PAUSED
+	}
+	return slices.ContainsFunc(slot.Of(s, service.GetMeta().GetId()), func(of slot.Slot) bool {
+		return len(of.Live) == 0 && of.Done(service, service.GetRevision()) && !succeeded(service, &of)
+	})
+}
+
+// lastFailed returns the task of a revision that has reported an error last, or nil.
+func lastFailed(s state.Snapshot, service *warrenv1.Service, revision uint64) (last *warrenv1.Task) {
+	for t := range s.TasksByService(service.GetMeta().GetId()) {
+		if t.GetRevision() == revision && t.GetStatus().GetError() != "" && t.GetMeta().GetVersion() >= last.GetMeta().GetVersion() {
+			last = t
+		}
+	}
+	return last
+}

@@ -1,0 +1,99 @@
+package rollout
+
+import (
+	"slices"
+
+	"github.com/cuemby/warren/internal/manager/slot"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// availability counts the slots of a replicated service with stop-first order that are missing from
+// the application. Such a service may be a quorum, which cannot spare a second member.
+type availability struct {
+	// missing is the number of these slots. Slots with a failed new task do not count, because the
+	// policy says what happens then.
+	missing int
+	// away has a task for each missing slot that a new revision cannot repair, because its node is
+	// lost. unplaced counts those of these tasks that wait for another node.
+	away     []*warrenv1.Task
+	unplaced int
+	// next is the number of slots whose old task serves and is still to be replaced.
+	next int
+}
+
+// countAvailability adds a slot to the survey's availability.
+func (v *survey) countAvailability(p *slotState) {
+	if !v.policy.StopFirst || p.Number == 0 {
+		return
+	}
+	t := p.Unavailable(v.snapshot, v.service)
+	if t == nil || slot.Serving(t) {
+		if slices.ContainsFunc(p.Live, func(t *warrenv1.Task) bool { return slot.Serving(t) && !v.isCurrent(t) }) {
+			v.availability.next++
+		}
+	}
+	if p.missing = t != nil; !p.missing || p.failed {
+		return
+	}
+	v.availability.missing++
+	unplaced := slot.Unassigned(t) && len(p.Ending) == 0 && !hadTask(p.Slot)
+	if unplaced {
+		v.availability.unplaced++
+	}
+	if unplaced || slot.Silent(v.snapshot.Node(t.GetNodeId())) {
+		v.availability.away = append(v.availability.away, t)
+	}
+}
+
+// countsMissing reports whether missing slots count against the parallelism of an update.
+func (v *survey) countsMissing() bool {
+	return v.policy.StopFirst && v.service.GetSpec().GetReplicated() != nil &&
+		!(underway(v.service) && v.service.GetRollout().GetRollback())
+}
+
+func (v *survey) ignoresMissing() bool { return v.service.GetOrders().GetOverrides().GetUnavailable() }
+
+// canSpare reports whether the application can spare the task of a slot now. It can always spare a task
+// that does not serve, so an update repairs these slots first.
+func (v *survey) canSpare(p *slotState, why trigger) bool {
+	switch a := v.availability; {
+	case p.missing:
+		return true
+	case why > outdated:
+		return a.missing-a.unplaced < v.policy.MaxUnavailable
+	case !v.countsMissing() || v.ignoresMissing():
+		return true
+	default:
+		return a.missing < v.policy.Parallelism
+	}
+}
+
+// stopCounted stops the task of a slot, which is missing from then on.
+func (d *decision) stopCounted(p *slotState, t *warrenv1.Task) {
+	d.stop(t)
+	if !p.missing && p.Number > 0 {
+		d.availability.missing++
+	}
+}
+
+// isBlocked reports whether the rollout can do nothing until lost nodes return.
+func (v *survey) isBlocked() bool {
+	a := v.availability
+	return v.active && v.countsMissing() && !v.ignoresMissing() &&
+		len(a.away) >= v.policy.Parallelism && a.next > 0 && a.next >= v.unfinished
+}
+
+// unavailableReason returns the reason why a blocked rollout waits.
+func (v *survey) unavailableReason() *warrenv1.Reason {
+	away := v.availability.away
+	why := &warrenv1.RolloutReason{Unavailable: uint32(len(away)), Slots: v.service.GetSpec().GetReplicated().GetReplicas()}
+	v.nameTask(why, away[0])
+	if n := v.snapshot.Node(away[0].GetNodeId()); n == nil {
+		why.TaskProblem = "was lost with its node, and fits on no other node"
+	} else if v.nodeDown(away[0]) {
+		why.TaskProblem = "node " + v.snapshot.Hostname(away[0].GetNodeId()) + " is down"
+	} else {
+		why.TaskProblem = "node " + v.snapshot.Hostname(away[0].GetNodeId()) + " does not answer"
+	}
+	return reasonOf(warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE, why)
+}

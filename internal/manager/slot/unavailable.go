@@ -1,0 +1,46 @@
+package slot
+
+import (
+	"slices"
+
+	"github.com/cuemby/warren/internal/manager/state"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// Unavailable returns one task for each slot of a replicated service that is missing from the
+// application. See Slot.Unavailable.
+func Unavailable(s state.Snapshot, service *warrenv1.Service) (tasks []*warrenv1.Task) {
+	if service.GetSpec().GetReplicated() == nil {
+		return nil
+	}
+	for _, of := range Of(s, service.GetMeta().GetId()) {
+		if t := of.Unavailable(s, service); t != nil && of.Fits(service) {
+			tasks = append(tasks, t)
+		}
+	}
+	return tasks
+}
+
+// Unavailable returns nil if the slot has a serving task on a node that answers. Otherwise it returns
+// the task that shows what is wrong. A slot that has never had room on a node, or whose program has
+// finished its work, is not missing from the application, so the result is nil for it, too.
+func (s *Slot) Unavailable(at state.Snapshot, service *warrenv1.Service) *warrenv1.Task {
+	serves := func(t *warrenv1.Task) bool { return Serving(t) && !Silent(at.Node(t.GetNodeId())) }
+	switch {
+	case slices.ContainsFunc(s.Live, serves), !s.InUse():
+		return nil
+	case len(s.Live) == 0 && s.Done(service, service.GetRevision()):
+		return nil
+	case len(s.Live) == 0:
+		return s.last()
+	case Unassigned(s.Live[0]) && s.last() == nil:
+		return nil
+	}
+	return s.Live[0]
+}
+
+// Silent reports whether a node is down, or may be down because it does not answer.
+func Silent(n *warrenv1.Node) bool {
+	is := n.GetStatus().GetState()
+	return is == warrenv1.NodeState_NODE_STATE_UNKNOWN || is == warrenv1.NodeState_NODE_STATE_DOWN
+}
