@@ -14,7 +14,8 @@ import (
 const completed = warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED
 
 // RunsToEnd reports whether the programs of a service that is no job are meant to end, like those of a
-// migration: the restart policy lets them end, and another service waits for this.
+// migration: the restart policy lets them end, and another service waits for this. Services of other
+// stacks do not count: their users may have no right to change this service.
 func RunsToEnd(s state.Snapshot, service *warrenv1.Service) bool {
 	if specs.IsJob(service.GetSpec()) || !MayComplete(service) {
 		return false
@@ -22,8 +23,9 @@ func RunsToEnd(s state.Snapshot, service *warrenv1.Service) bool {
 	waits := func(d *warrenv1.Dependency) bool {
 		return d.GetCondition() == completed && d.GetService() == service.GetSpec().GetName()
 	}
-	for other := range s.Services() {
-		if slices.ContainsFunc(other.GetSpec().GetDependsOn(), waits) {
+	for other := range s.ServicesAwaitingCompletion() {
+		stack := other.GetSpec().GetLabels()[specs.StackLabel]
+		if slices.ContainsFunc(other.GetSpec().GetDependsOn(), waits) && (stack == "" || stack == service.GetSpec().GetLabels()[specs.StackLabel]) {
 			return true
 		}
 	}

@@ -16,6 +16,25 @@ var serviceKind = &kind[*warrenv1.Service]{
 	},
 	unwrap:     (*statev1.Object).GetService,
 	uniqueName: func(s *warrenv1.Service) string { return s.GetSpec().GetName() },
+	indexes: []func(*warrenv1.Service) []byte{
+		serviceAwaitingCompletion: func(s *warrenv1.Service) []byte {
+			for _, d := range s.GetSpec().GetDependsOn() {
+				if d.GetCondition() == warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED {
+					return stringKey(s.GetMeta().GetId())
+				}
+			}
+			return nil
+		},
+	},
+}
+
+// serviceAwaitingCompletion is the position of the index in serviceKind.indexes.
+const serviceAwaitingCompletion = 0
+
+// ServicesAwaitingCompletion iterates by id over the services that have the condition "completed" in
+// depends_on.
+func (s Snapshot) ServicesAwaitingCompletion() iter.Seq[*warrenv1.Service] {
+	return serviceKind.in(s).byKey(serviceAwaitingCompletion)
 }
 
 // Service returns the service with the given id.

@@ -1,0 +1,369 @@
+package simulation
+
+import (
+	"fmt"
+	"maps"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/manager/progress"
+	"github.com/cuemby/warren/internal/manager/slot"
+	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/manager/state/statetest"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// withCluster runs a test in a world without faults.
+func withCluster(t *testing.T, nodes int, test func(*testing.T, *world)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1, large(nodes))
+		defer w.start()()
+		w.expect("the nodes", w.whole)
+		test(t, w)
+		if b := w.breach(); b != nil {
+			t.Errorf("%v\n%s", b, b.account)
+		}
+	})
+}
+
+func image(name string) func(*warrenv1.Service) {
+	return func(s *warrenv1.Service) { s.Spec.Task.Container.Image = name }
+}
+
+// deploy gives several services new images in one transaction, as the deploy of a stack does. An image
+// that a service had before returns it to that revision.
+func (w *world) deploy(images map[string]string) {
+	for {
+		s, transaction := w.store.Snapshot(), state.New(time.Now())
+		for id, name := range images {
+			state.Update(transaction, s.Service(id), func(service *warrenv1.Service) {
+				image(name)(service)
+				service.PreviousRevision, service.Reverted, service.WrittenBy = service.GetRevision(), false, "user"
+				for r := range s.Revisions(id) {
+					if r.GetTask().GetContainer().GetImage() == name {
+						service.Revision = r.GetNumber()
+						return
+					}
+				}
+				service.Revision = max(service.GetLastRevision(), service.GetRevision()) + 1
+				service.LastRevision = service.GetRevision()
+				transaction.Create(statetest.Revision(service))
+			})
+		}
+		if w.propose(transaction) {
+			return
+		}
+	}
+}
+
+// converged returns a check that services have converged.
+func (w *world) converged(ids ...string) func() error {
+	return func() error {
+		synctest.Wait()
+		s := w.store.Snapshot()
+		for _, id := range ids {
+			if p := progress.Summary(s, s.Service(id)); !p.GetConverged() {
+				return fmt.Errorf("%s has not converged: %v\n%s", id, p, account(s, s.Service(id)))
+			}
+		}
+		return nil
+	}
+}
+
+// rolloutReason returns a check that the rollout of a service has a reason.
+func (w *world) rolloutReason(id string, code warrenv1.ReasonCode) func() error {
+	return func() error {
+		s := w.store.Snapshot()
+		if r := s.Service(id).GetRollout(); r.GetReason().GetCode() != code {
+			return fmt.Errorf("the rollout is %v\n%s", r, account(s, s.Service(id)))
+		}
+		return nil
+	}
+}
+
+// serving returns the ids of the serving tasks of a service that may continue.
+func serving(s state.Snapshot, id string) map[string]bool {
+	ids := map[string]bool{}
+	for t := range s.TasksByService(id) {
+		if lifecycle.Wanted(t) && slot.Serving(t) {
+			ids[t.GetMeta().GetId()] = true
+		}
+	}
+	return ids
+}
+
+// agentOf returns the agent that runs a slot of a service.
+func (w *world) agentOf(id string, number uint32) (*agent, string) {
+	t := slot.At(w.store.Snapshot(), id, slot.Key{Number: number}).Live[0]
+	for _, a := range w.agents {
+		if a.id == t.GetNodeId() {
+			return a, t.GetMeta().GetId()
+		}
+	}
+	w.t.Fatalf("no agent runs %v", t)
+	return nil, ""
+}
+
+// members returns a service with stop-first order whose tasks fill their nodes, and wait for them.
+func members(replicas uint32) *warrenv1.Service {
+	return statetest.Replicated("db", replicas, image(goodImage+":0"), func(s *warrenv1.Service) {
+		s.Spec.Task.Reservations = statetest.Node("").GetFacts().GetResources()
+		s.Spec.Task.HostPorts = []*warrenv1.PortSpec{{Target: 5432, Published: 5432}}
+		s.Spec.Placement = &warrenv1.Placement{MaxReplicasPerNode: 1}
+		s.Spec.NodeLoss = &warrenv1.NodeLossPolicy{Action: warrenv1.NodeLossAction_NODE_LOSS_ACTION_WAIT}
+	})
+}
+
+func TestStopFirstKeepsTaskIfReplacementCannotStart(t *testing.T) {
+	changes := map[string]func(*warrenv1.Service){
+		"missing image":   image(badImage + ":1"),
+		"too much memory": func(s *warrenv1.Service) { s.Spec.Task.Reservations.MemoryBytes *= 2 },
+	}
+	for name, change := range changes {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, 1, func(t *testing.T, w *world) {
+				w.add(members(1))
+				w.expect("the start", w.whole)
+				before := serving(w.store.Snapshot(), "db")
+				w.change("db", change)
+				time.Sleep(11 * time.Minute)
+				w.expect("the rollback", w.whole)
+				if s := w.store.Snapshot(); s.Service("db").GetRevision() != 1 || !maps.Equal(serving(s, "db"), before) {
+					t.Errorf("the old task was touched:\n%s", account(s, s.Service("db")))
+				}
+				w.change("db", image(goodImage+":2"))
+				w.expect("an update on the full node", w.whole)
+				if s := w.store.Snapshot(); s.Service("db").GetRevision() != 3 {
+					t.Errorf("the update has failed:\n%s", account(s, s.Service("db")))
+				}
+			})
+		})
+	}
+}
+
+func TestDrainKeepsTaskUntilOtherNodeIsPrepared(t *testing.T) {
+	withCluster(t, 2, func(t *testing.T, w *world) {
+		db := members(1)
+		image(goodImage + ":local")(db) // only the first node can start it
+		w.add(db)
+		w.expect("the start", w.whole)
+		before := serving(w.store.Snapshot(), "db")
+		drain := func(n *warrenv1.Node) { n.Spec.Availability = warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN }
+		w.edit(w.agents[0].id, drain)
+		time.Sleep(5 * time.Minute)
+		if s := w.store.Snapshot(); !maps.Equal(serving(s, "db"), before) {
+			t.Errorf("the old task was touched:\n%s", account(s, s.Service("db")))
+		}
+		w.edit(w.agents[1].id, drain)
+		time.Sleep(2 * time.Minute)
+		if s := w.store.Snapshot(); len(serving(s, "db")) > 0 {
+			t.Errorf("a task that fits nowhere stays on the drained node:\n%s", account(s, s.Service("db")))
+		}
+	})
+}
+
+func TestStopFirstWaitsWhileMemberIsMissing(t *testing.T) {
+	const unavailable = warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE
+	ends := map[string]func(*world, *agent){
+		"the node returns": func(_ *world, a *agent) { a.cut(0) },
+		"a user overrides": func(w *world, _ *agent) {
+			w.change("db", func(s *warrenv1.Service) {
+				s.Orders = &warrenv1.RolloutOrders{Overrides: &warrenv1.RolloutOverrides{Unavailable: true}}
+			})
+		},
+	}
+	for _, loss := range []warrenv1.NodeLossAction{warrenv1.NodeLossAction_NODE_LOSS_ACTION_WAIT, warrenv1.NodeLossAction_NODE_LOSS_ACTION_REPLACE} {
+		for name, end := range ends {
+			t.Run(fmt.Sprint(loss, ", ", name), func(t *testing.T) {
+				withCluster(t, 3, func(t *testing.T, w *world) {
+					db := members(3)
+					db.Spec.NodeLoss.Action = loss
+					w.add(db)
+					w.expect("the start", w.whole)
+					lost, _ := w.agentOf("db", 3)
+					lost.crash(forever)
+					time.Sleep(time.Second) // the node is not down yet
+					w.change("db", image(goodImage+":1"))
+					time.Sleep(time.Hour)
+					w.expect("the wait", w.rolloutReason("db", unavailable))
+					s := w.store.Snapshot()
+					if p := progress.Summary(s, s.Service("db")); p.GetRunning() != 2 || p.GetUpdated() != 0 {
+						t.Fatalf("progress is %v, want 2 old tasks:\n%s", p, account(s, s.Service("db")))
+					}
+					end(w, lost)
+					time.Sleep(time.Minute)
+					service := w.store.Snapshot().Service("db")
+					if r := service.GetRollout(); r.GetTo() != 2 || r.GetState() != warrenv1.RolloutState_ROLLOUT_STATE_COMPLETE {
+						t.Errorf("the rollout is not complete:\n%s", account(w.store.Snapshot(), service))
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestStopFirstRepairsUnhealthyMemberFirst(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, w *world) {
+		w.add(members(3))
+		w.expect("the start", w.whole)
+		lost, _ := w.agentOf("db", 3)
+		lost.crash(forever)
+		a, sick := w.agentOf("db", 2)
+		a.mu.Lock()
+		a.ail(a.tasks[sick], forever, false)
+		a.mu.Unlock()
+		time.Sleep(time.Minute)
+		_, healthy := w.agentOf("db", 1)
+		w.change("db", image(goodImage+":1"))
+		time.Sleep(time.Hour)
+		w.expect("the wait", w.rolloutReason("db", warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE))
+		if s := w.store.Snapshot(); len(serving(s, "db")) != 2 || !serving(s, "db")[healthy] {
+			t.Errorf("want db.1 untouched and db.2 repaired:\n%s", account(s, s.Service("db")))
+		}
+	})
+}
+
+// shop starts a database, a migration and a web service, each of which depends on the one before. It
+// returns the number of tasks that each revision of the migration has had. The migration is a job if
+// `job` is set.
+func (w *world) shop(job bool, edits ...func(*warrenv1.Service)) (runs map[uint64]map[string]bool) {
+	runs = map[uint64]map[string]bool{}
+	w.rule = func(w *world) error {
+		s := w.store.Snapshot()
+		for t := range s.TasksByService("migrate") {
+			if runs[t.GetRevision()] == nil {
+				runs[t.GetRevision()] = map[string]bool{}
+			}
+			if db := s.Service("db"); !slot.Unassigned(t) && !runs[t.GetRevision()][t.GetMeta().GetId()] {
+				runs[t.GetRevision()][t.GetMeta().GetId()] = true
+				if p := progress.Summary(s, db); p.GetUpdated() == 0 {
+					return fmt.Errorf("the migration has started before revision %d of the database", db.GetRevision())
+				}
+			}
+		}
+		return nil
+	}
+	needs := func(name string, condition warrenv1.DependencyCondition) func(*warrenv1.Service) {
+		return func(s *warrenv1.Service) {
+			s.Spec.DependsOn = []*warrenv1.Dependency{{Service: name, Condition: condition}}
+		}
+	}
+	newMigration := statetest.Replicated
+	if job {
+		newMigration = statetest.Job
+	}
+	w.add(members(1))
+	w.add(newMigration("migrate", 1, image(onceImage+":0"), needs("db", warrenv1.DependencyCondition_DEPENDENCY_CONDITION_HEALTHY),
+		func(s *warrenv1.Service) {
+			s.Spec.Task.Restart = &warrenv1.RestartPolicy{Condition: warrenv1.RestartCondition_RESTART_CONDITION_NONE}
+		}))
+	edits = append(edits, image(goodImage+":0"), needs("migrate", warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED))
+	w.ready["web"] = true // checkStarts does not know programs that end
+	w.add(statetest.Replicated("web", 3, edits...))
+	w.expect("the first deploy", w.converged("db", "migrate", "web"))
+	return runs
+}
+
+// neverBeforeMigration makes the test fail if web gets a task of a revision before the migration's
+// revision with the same number has succeeded.
+func (w *world) neverBeforeMigration() {
+	succeeded := map[uint64]bool{1: true}
+	w.watch = func(s state.Snapshot) {
+		for t := range s.TasksByService("migrate") {
+			if t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_COMPLETE {
+				succeeded[t.GetRevision()] = true
+			}
+		}
+		for t := range s.TasksByService("web") {
+			if !succeeded[t.GetRevision()] {
+				w.breaks(&breach{rule: ruleStarts, service: "web", err: fmt.Errorf("revision %d has a task", t.GetRevision())})
+			}
+		}
+	}
+}
+
+func TestRolloutWaitsForMigration(t *testing.T) {
+	for _, job := range []bool{false, true} {
+		for _, strategy := range []warrenv1.RolloutStrategy{0, warrenv1.RolloutStrategy_ROLLOUT_STRATEGY_BLUE_GREEN} {
+			t.Run(fmt.Sprint("job=", job, ", ", strategy), func(t *testing.T) {
+				withCluster(t, 3, func(t *testing.T, w *world) {
+					runs := w.shop(job, func(s *warrenv1.Service) { s.Spec.Update = &warrenv1.UpdatePolicy{Strategy: strategy} })
+					w.neverBeforeMigration()
+					w.deploy(map[string]string{"db": goodImage + ":slow", "migrate": onceImage + ":1", "web": goodImage + ":1"})
+					w.change("web", func(s *warrenv1.Service) { s.Spec.GetReplicated().Replicas++ })
+					w.expect("the second deploy", w.converged("db", "migrate", "web"))
+					time.Sleep(6 * time.Minute)
+
+					before := serving(w.store.Snapshot(), "web")
+					w.deploy(map[string]string{"migrate": crashImage + ":2", "web": goodImage + ":2"})
+					w.expect("the failure", w.rolloutReason("web", warrenv1.ReasonCode_REASON_CODE_ROLLOUT_DEPENDENCY_FAILED))
+					w.expect("the rollback", w.converged("migrate", "web"))
+					if s := w.store.Snapshot(); s.Service("web").GetRevision() != 2 || !maps.Equal(serving(s, "web"), before) {
+						t.Errorf("the old tasks were touched:\n%s", account(s, s.Service("web")))
+					}
+					if len(runs[1]) != 1 || len(runs[2]) != 1 || len(runs[3]) != 1 {
+						t.Errorf("the migration has had the tasks %v, want one for each revision", runs)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestMigrationRunsAgainOnlyAfterFailure(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, w *world) {
+		runs := w.shop(false)
+		w.neverBeforeMigration()
+		for range 2 {
+			w.deploy(map[string]string{"migrate": crashImage + ":1", "web": goodImage + ":1"})
+			time.Sleep(time.Minute)
+			w.expect("the rollback", w.converged("migrate", "web"))
+		}
+		w.deploy(map[string]string{"migrate": onceImage + ":2", "web": goodImage + ":2"})
+		w.expect("the third revision", w.converged("migrate", "web"))
+		w.deploy(map[string]string{"migrate": onceImage + ":0", "web": goodImage + ":0"})
+		w.change("migrate", func(s *warrenv1.Service) { s.Spec.GetReplicated().Replicas++ })
+		w.manager.resign()
+		w.manager.lead()
+		w.expect("the first revision again", w.converged("migrate", "web"))
+		if len(runs[1]) != 1 || len(runs[2]) != 2 || len(runs[3]) != 1 {
+			t.Errorf("the migration has had the tasks %v, want two only for the failed revision", runs)
+		}
+	})
+}
+
+func TestLongMigrationIsNotStopped(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, w *world) {
+		w.shop(false)
+		w.neverBeforeMigration()
+		w.deploy(map[string]string{"migrate": goodImage + ":endless", "web": goodImage + ":1"})
+		w.expect("the wait", w.rolloutReason("web", warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE))
+		a, task := w.agentOf("web", 1)
+		a.mu.Lock()
+		a.kill(a.tasks[task], true)
+		a.mu.Unlock()
+		time.Sleep(9 * time.Minute)
+		if s := w.store.Snapshot(); len(serving(s, "web")) != 3 || serving(s, "web")[task] {
+			t.Errorf("the failed task was not replaced:\n%s", account(s, s.Service("web")))
+		}
+		time.Sleep(2 * time.Minute)
+		w.expect("the deadline", w.rolloutReason("web", warrenv1.ReasonCode_REASON_CODE_ROLLOUT_DEPENDENCY_FAILED))
+		if s := w.store.Snapshot(); len(serving(s, "migrate")) != 1 || w.converged("migrate")() == nil {
+			t.Errorf("the migration must run, and must not count as done:\n%s", account(s, s.Service("migrate")))
+		}
+
+		w.watch = nil
+		w.deploy(map[string]string{"web": goodImage + ":2"})
+		w.expect("the next wait", w.rolloutReason("web", warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE))
+		w.change("web", func(s *warrenv1.Service) {
+			s.Orders = &warrenv1.RolloutOrders{Overrides: &warrenv1.RolloutOverrides{Dependencies: true}}
+		})
+		w.expect("the override", w.converged("web"))
+		if revision := w.store.Snapshot().Service("web").GetRevision(); revision != 3 {
+			t.Errorf("web has revision %d, want 3", revision)
+		}
+	})
+}
