@@ -101,12 +101,15 @@ func (r *containers) Pull(ctx context.Context, image string, progress func(strin
 	return workload.Image{Name: name, Digest: fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(name)))}, nil
 }
 
+// Ping implements supervisor.Runtime.
+func (r *containers) Ping(context.Context) error { return nil }
+
 // OpenVolumes implements supervisor.Runtime. It creates local named volumes, which stay empty, and
 // ignores other volumes.
 func (r *containers) OpenVolumes(_ context.Context, c workload.Container, _ func(string)) (map[string]string, error) {
 	dirs := map[string]string{}
 	for _, m := range c.Spec.GetContainer().GetMounts() {
-		if m.GetType() != warrenv1.MountType_MOUNT_TYPE_VOLUME {
+		if m.GetType() != warrenv1.MountType_MOUNT_TYPE_VOLUME || c.Trial {
 			continue
 		}
 		v, err := volumes.ForMount(c.TaskID, m, c.Volumes)

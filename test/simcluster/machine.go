@@ -30,7 +30,13 @@ func (m *machine) Collect(context.Context) *warrenv1.NodeFacts {
 	return &warrenv1.NodeFacts{
 		Hostname: m.node.hostname, Os: "linux", Arch: "amd64", Kernel: "6.1.0", AgentVersion: "1.2.3", CgroupVersion: 2, IngressVersion: m.node.ingress.version(),
 		Resources: &warrenv1.Resources{NanoCpus: 4e9, MemoryBytes: 8 << 30},
-		Features:  []warrenv1.AgentFeature{warrenv1.AgentFeature_AGENT_FEATURE_SECRETS, warrenv1.AgentFeature_AGENT_FEATURE_VOLUMES, warrenv1.AgentFeature_AGENT_FEATURE_CONTAINER_SETTINGS, warrenv1.AgentFeature_AGENT_FEATURE_EXEC, warrenv1.AgentFeature_AGENT_FEATURE_REPORTS_DELETION, warrenv1.AgentFeature_AGENT_FEATURE_TEMPLATES, warrenv1.AgentFeature_AGENT_FEATURE_LOG_DRIVERS, warrenv1.AgentFeature_AGENT_FEATURE_IMAGES, warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET},
+		Features: []warrenv1.AgentFeature{
+			warrenv1.AgentFeature_AGENT_FEATURE_SECRETS, warrenv1.AgentFeature_AGENT_FEATURE_VOLUMES,
+			warrenv1.AgentFeature_AGENT_FEATURE_CONTAINER_SETTINGS, warrenv1.AgentFeature_AGENT_FEATURE_EXEC,
+			warrenv1.AgentFeature_AGENT_FEATURE_REPORTS_DELETION, warrenv1.AgentFeature_AGENT_FEATURE_TEMPLATES,
+			warrenv1.AgentFeature_AGENT_FEATURE_LOG_DRIVERS, warrenv1.AgentFeature_AGENT_FEATURE_IMAGES,
+			warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET, warrenv1.AgentFeature_AGENT_FEATURE_HELD_TASKS,
+		},
 	}
 }
 

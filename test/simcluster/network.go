@@ -272,7 +272,12 @@ func (c *Cluster) isCut(address string) bool {
 }
 
 // Attach implements supervisor.Network.
-func (n *network) Attach(ctx context.Context, a *warrenv1.Assignment, _ func(string)) (workload.Attachment, error) {
+func (n *network) Attach(ctx context.Context, a *warrenv1.Assignment, progress func(string)) (workload.Attachment, error) {
+	return n.Reserve(ctx, a.GetTask().GetMeta().GetId(), progress)
+}
+
+// Reserve implements supervisor.Network.
+func (n *network) Reserve(ctx context.Context, task string, _ func(string)) (workload.Attachment, error) {
 	select {
 	case <-n.configured:
 	case <-ctx.Done():
@@ -280,7 +285,6 @@ func (n *network) Attach(ctx context.Context, a *warrenv1.Assignment, _ func(str
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	task := a.GetTask().GetMeta().GetId()
 	if _, leased := n.addresses[task]; !leased {
 		address := n.subnet.Addr().Next().Next() // the first one is the node's own
 		for n.leased(address) {

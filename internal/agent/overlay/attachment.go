@@ -63,6 +63,24 @@ func (v *Overlay) attach(ctx context.Context, a *warrenv1.Assignment, progress f
 	return workload.Attachment{Namespace: namespace, Address: addr, Gateway: up.layout.Addr, ResolvConf: conf}, nil
 }
 
+// Reserve creates the address and the network namespace that Attach will use. No name or port leads to the
+// task yet, because the task that it replaces still has them. Reserve returns the zero Attachment if no
+// address is left. Its errors are transient.
+func (v *Overlay) Reserve(ctx context.Context, task string, progress func(string)) (workload.Attachment, error) {
+	up, err := v.waitUp(ctx, progress)
+	if err != nil {
+		return workload.Attachment{}, workload.Transient(err)
+	}
+	reserved := workload.Attachment{Gateway: up.layout.Addr}
+	if reserved.Address, err = up.leases.Lease(task); errors.Is(err, ErrExhausted) {
+		return workload.Attachment{}, nil
+	}
+	if err == nil {
+		reserved.Namespace, err = v.links.Attach(ctx, task, reserved.Address)
+	}
+	return reserved, workload.Transient(err)
+}
+
 // waitUp waits for the network to come up and returns it. It fails with ErrDown if the network has
 // failed.
 func (v *Overlay) waitUp(ctx context.Context, progress func(string)) (*network, error) {

@@ -147,6 +147,7 @@ func (r *Runtime) createFrom(ctx context.Context, c workload.Container, config *
 	if err := r.options.Devices.Inject(spec, chosen); err != nil {
 		return workload.Process{}, err
 	}
+	complete := c.Trial && limitTrial(spec)
 	if err := checkSources(spec, in.Volumes); err != nil {
 		return workload.Process{}, err
 	}
@@ -184,6 +185,9 @@ func (r *Runtime) createFrom(ctx context.Context, c workload.Container, config *
 	if err != nil {
 		return workload.Process{}, fmt.Errorf("prepare the container's root file system: %w", err)
 	}
+	if c.Trial {
+		return r.createTrialProcess(ctx, c, spec, rootfs, complete)
+	}
 	process, err := r.createProcess(ctx, c, spec, rootfs)
 	if err != nil {
 		return workload.Process{}, err
@@ -193,7 +197,7 @@ func (r *Runtime) createFrom(ctx context.Context, c workload.Container, config *
 			return workload.Process{}, err
 		}
 	}
-	return process, checkInterpreter(process.Pid, spec.Process)
+	return process, checkProgram(process.Pid, spec.Process, false)
 }
 
 // createProcess starts the shim, which opens the pipes and lets runc create the process.

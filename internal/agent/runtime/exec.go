@@ -106,7 +106,7 @@ func (r *Runtime) exec(ctx context.Context, e workload.Exec, launched func()) (r
 func (x *execution) interpreterProblem(ctx context.Context, process *specs.Process) string {
 	response, err := x.client.TaskService().Get(ctx, &tasks.GetRequest{ContainerID: x.Container})
 	if err == nil {
-		err = checkInterpreter(response.GetProcess().GetPid(), process)
+		err = checkProgram(response.GetProcess().GetPid(), process, false)
 	}
 	if missing, ok := errors.AsType[*reason.Error](err); ok {
 		return missing.Error()

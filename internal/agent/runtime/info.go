@@ -32,6 +32,12 @@ func (r *Runtime) Info(ctx context.Context) (workload.Engine, error) {
 	return info, nil
 }
 
+// Ping returns an error if containerd does not answer before ctx ends.
+func (r *Runtime) Ping(ctx context.Context) error {
+	_, err := r.client.Version(r.context(ctx))
+	return err
+}
+
 // DiskUsage returns how many bytes of the disk with images and containers are in use, and its size.
 // Both are 0 until Info has found the disk.
 func (r *Runtime) DiskUsage() (used, total uint64) {

@@ -27,22 +27,30 @@ const (
 	maxInterpreters = 4
 )
 
-// checkInterpreter returns an error if a container does not have the interpreter of its program.
+// checkProgram returns an error if a container does not have the interpreter of its program.
 // The interpreter is the program that a script names in its first line, or the loader of a
 // dynamically linked program. The kernel's own error would be misleading: it says that the program
-// does not exist.
+// does not exist. With `exists`, it also returns an error if the program itself is missing: runc does
+// not notice this if the init program starts it.
 //
-// The parameter `pid` is a process in the container. checkInterpreter searches the files that this
+// The parameter `pid` is a process in the container. checkProgram searches the files that this
 // process sees. The process may be runc, which waits for Start. If the files cannot be read,
-// checkInterpreter returns no error, and the start of the program will show whether it can run.
-func checkInterpreter(pid uint32, process *specs.Process) error {
+// checkProgram returns no error, and the start of the program will show whether it can run.
+func checkProgram(pid uint32, process *specs.Process, exists bool) error {
 	args := initproc.Program(process.Args)
 	root, err := unix.Open("/proc/"+strconv.FormatUint(uint64(pid), 10)+"/root", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil || len(args) == 0 {
 		return nil
 	}
 	defer unix.Close(root)
-	missing := containerFiles{root: root, cwd: process.Cwd, env: process.Env}.missingInterpreter(args[0])
+	files := containerFiles{root: root, cwd: process.Cwd, env: process.Env}
+	if exists && files.lacks(args[0]) {
+		return &reason.Error{Reason: &warrenv1.Reason{
+			Code:    warrenv1.ReasonCode_REASON_CODE_PROGRAM_NOT_FOUND,
+			Details: &warrenv1.Reason_Start{Start: &warrenv1.StartReason{Program: reason.Clip(args[0]), Errno: uint32(unix.ENOENT)}},
+		}}
+	}
+	missing := files.missingInterpreter(args[0])
 	if missing == "" {
 		return nil
 	}
@@ -59,6 +67,15 @@ type containerFiles struct {
 	root int // file descriptor of the root folder
 	cwd  string
 	env  []string
+}
+
+// lacks reports whether a program certainly does not exist.
+func (c containerFiles) lacks(program string) bool {
+	file, err := c.find(program)
+	if err == nil {
+		file.Close()
+	}
+	return errors.Is(err, unix.ENOENT)
 }
 
 // missingInterpreter returns the interpreter that a program needs and the container does not have,

@@ -22,7 +22,7 @@ import (
 // container's program runs.
 func (r *Runtime) chooseDevices(ctx context.Context, c workload.Container) ([]string, error) {
 	needed := c.Spec.GetReservations().GetDevices()
-	if len(needed) == 0 {
+	if len(needed) == 0 || c.Trial {
 		return nil, nil
 	}
 	if r.options.Devices == nil {

@@ -158,6 +158,10 @@ func (r *Runtime) openVolume(ctx context.Context, c workload.Container, config *
 	switch {
 	case v == nil:
 		dir, err = store.Create(c.TaskID, target, fillNew)
+	case c.Trial:
+		if dir, err = r.openTrialVolume(ctx, c, v, progress); dir == imageFiles || dir == unknownFiles {
+			return dir, nil
+		}
 	case !specs.IsLocalVolume(v.GetSpec().GetOptions()):
 		if subpath != "" {
 			fill = nil

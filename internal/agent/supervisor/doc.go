@@ -3,9 +3,11 @@
 // agree.
 //
 // Start with Supervisor, which receives the assignments and the runtime's events. Then read
-// task.go, which contains the life of one task from top to bottom. resume.go continues a task after
-// a restart of the agent; stop.go and removal.go end it; user.go connects an attached task with its
-// user. Decisions are pure functions: policy.go decides what happens when a program ends, and plan.go
+// task.go, which contains the life of one task from top to bottom. held.go prepares a task while the
+// old one runs; resume.go continues a task after a restart of the agent; stop.go and removal.go end it;
+// user.go connects an attached task with its user.
+//
+// Decisions are pure functions: policy.go decides what happens when a program ends, and plan.go
 // what happens to containers that an earlier agent has left. network.go decides when a task receives
 // connections, health.go handles changes of its health, and status.go changes and reports its status.
 //

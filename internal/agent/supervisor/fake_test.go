@@ -106,6 +106,8 @@ func (r *fakeRuntime) Pull(_ context.Context, image string, progress func(string
 	return workload.Image{Name: image, Digest: "sha256:" + image, Health: r.checks[image], ExposedPort: r.exposed[image]}, nil
 }
 
+func (r *fakeRuntime) Ping(context.Context) error { return r.fails("list") }
+
 func (r *fakeRuntime) OpenVolumes(ctx context.Context, c workload.Container, progress func(string)) (map[string]string, error) {
 	if r.opening != nil {
 		progress("waiting for the file server")

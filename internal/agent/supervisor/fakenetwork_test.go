@@ -105,6 +105,15 @@ func (n *fakeNetwork) Attach(ctx context.Context, a *warrenv1.Assignment, progre
 	if !specs.OnOverlay(a.GetSpec()) {
 		n.violate("task %s was attached, which is not on the overlay", task)
 	}
+	return n.place(ctx, task, progress)
+}
+
+func (n *fakeNetwork) Reserve(ctx context.Context, task string, progress func(string)) (workload.Attachment, error) {
+	defer n.alone("reserve", task)()
+	return n.place(ctx, task, progress)
+}
+
+func (n *fakeNetwork) place(ctx context.Context, task string, progress func(string)) (workload.Attachment, error) {
 	for {
 		n.mu.Lock()
 		up, changed, err := n.up, n.changed, n.trouble["attach"]

@@ -15,6 +15,8 @@ import (
 type Runtime interface {
 	// Pull pulls an image unless it is present. It calls `progress` with status texts for users.
 	Pull(ctx context.Context, image string, progress func(string)) (workload.Image, error)
+	// Ping returns an error if the runtime does not answer before ctx ends.
+	Ping(ctx context.Context) error
 	// ExposedPort returns the lowest TCP port that the image of an existing container exposes, or 0.
 	ExposedPort(ctx context.Context, image, digest string) (uint32, error)
 	// OpenVolumes creates, fills and mounts the volumes of a container's template. It returns their
@@ -51,6 +53,9 @@ type Network interface {
 	// waits until the overlay is up, and calls `progress` with status texts for users. It returns
 	// ErrTransient while the overlay has failed. Other errors are permanent and shown to users.
 	Attach(ctx context.Context, a *warrenv1.Assignment, progress func(string)) (workload.Attachment, error)
+	// Reserve creates the address and the network namespace that Attach will use, but no name or port leads
+	// to the task. It returns the zero Attachment if no address is left. Detach undoes it.
+	Reserve(ctx context.Context, task string, progress func(string)) (workload.Attachment, error)
 	// SetExposedPort records the lowest TCP port that the image of an attached task exposes, or 0.
 	// Routes without a port use it.
 	SetExposedPort(task string, port uint32)

@@ -214,6 +214,10 @@ var errNoOverlay = errors.New("network: this node has no overlay; set the networ
 func (noOverlay) Attach(context.Context, *warrenv1.Assignment, func(string)) (workload.Attachment, error) {
 	return workload.Attachment{}, errNoOverlay
 }
+
+func (noOverlay) Reserve(context.Context, string, func(string)) (workload.Attachment, error) {
+	return workload.Attachment{}, errNoOverlay
+}
 func (noOverlay) SetExposedPort(string, uint32) {}
 func (noOverlay) Declares(string) bool          { return false }
 func (noOverlay) WatchPorts(context.Context, string, workload.Ports, func(workload.Ports)) error {

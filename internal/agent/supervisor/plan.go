@@ -35,7 +35,7 @@ func planStart(progress store.Progress, a *warrenv1.Assignment, found []workload
 	policy := a.GetSpec().GetRestart()
 	newest := -1
 	for i, f := range found {
-		if newest < 0 || f.Attempt > found[newest].Attempt {
+		if f.Attempt != trialAttempt && (newest < 0 || f.Attempt > found[newest].Attempt) {
 			newest = i
 		}
 	}

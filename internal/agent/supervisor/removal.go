@@ -23,20 +23,24 @@ func (t *task) discard(id string, after *store.Commit) {
 		if after != nil && after.Wait(t.ctx) != nil {
 			return
 		}
-		err := t.retry(t.ctx, "remove container "+id, func() error {
-			// The semaphore limits parallel removals. Acquire it for each try, and release it
-			// between tries. A container may be impossible to remove for hours, for example while a
-			// file server is down. The removal of other containers must not wait for this
-			// container.
-			if err := t.removals.Acquire(t.ctx, 1); err != nil {
-				return err
-			}
-			defer t.removals.Release(1)
-			return workload.Transient(t.Runtime.Remove(t.ctx, id)) // retry after every error, so that nothing is left
-		})
-		if err == nil {
+		if t.removeContainer(id) == nil {
 			close(removed)
 		}
+	})
+}
+
+// removeContainer removes a container. It returns an error only if the agent stops first.
+func (s *Supervisor) removeContainer(id string) error {
+	return s.retry(s.ctx, "remove container "+id, func() error {
+		// The semaphore limits parallel removals. Acquire it for each try, and release it
+		// between tries. A container may be impossible to remove for hours, for example while a
+		// file server is down. The removal of other containers must not wait for this
+		// container.
+		if err := s.removals.Acquire(s.ctx, 1); err != nil {
+			return err
+		}
+		defer s.removals.Release(1)
+		return workload.Transient(s.Runtime.Remove(s.ctx, id)) // retry after every error, so that nothing is left
 	})
 }
 

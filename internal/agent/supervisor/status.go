@@ -90,6 +90,9 @@ func (t *task) change(change func(*warrenv1.TaskStatus)) (*warrenv1.TaskStatus, 
 			after.Health = nil
 		}
 	}
+	if after.GetState() != warrenv1.TaskState_TASK_STATE_PREPARING {
+		after.Prepared = false
+	}
 	order := lifecycle.Compare(after, before)
 	if order < 0 || proto.Equal(after, before) {
 		return before, false

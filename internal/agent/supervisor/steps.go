@@ -16,6 +16,9 @@ type Tracer interface {
 
 // The steps of the start of a task, in order. A step that is retried is reported again.
 const (
+	// StepPrepare is the work on a held task while the old task runs. The other steps follow when the task
+	// is no longer held.
+	StepPrepare = "prepare"
 	// StepReceive lasts from the arrival of the assignment to the start of the work on the task.
 	StepReceive = "receive assignment"
 	StepPull    = "pull image"

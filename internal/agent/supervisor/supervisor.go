@@ -59,9 +59,11 @@ type Supervisor struct {
 	// because removing a container is slow and causes much disk I/O, and the start of a task must
 	// not wait for a removal.
 	removals *semaphore.Weighted
-	resync   chan struct{} // requests a new listing
-	listed   chan struct{} // closed after the first listing of containers
-	running  sync.WaitGroup
+	// trials limits how many trial containers are created at the same time. A start never waits for them.
+	trials  *semaphore.Weighted
+	resync  chan struct{} // requests a new listing
+	listed  chan struct{} // closed after the first listing of containers
+	running sync.WaitGroup
 
 	mu            sync.Mutex
 	tasks         map[string]*task
@@ -118,6 +120,7 @@ func Start(ctx context.Context, o Options) (*Supervisor, error) {
 		outbox:    newOutbox(),
 		starts:    semaphore.NewWeighted(int64(max(1, o.MaxParallelStarts))),
 		removals:  semaphore.NewWeighted(int64(max(2, o.MaxParallelStarts/2))),
+		trials:    semaphore.NewWeighted(int64(max(1, o.MaxParallelStarts/2))),
 		resync:    make(chan struct{}, 1),
 		listed:    make(chan struct{}),
 		tasks:     map[string]*task{},

@@ -27,9 +27,6 @@ const (
 	lastBytes = 2 << 10
 )
 
-// slowStart is how long the runtime may take before the status reports that the task waits for it.
-const slowStart = 3 * time.Second
-
 // recordTime limits how long the report of a task's end waits for the write to disk.
 const recordTime = 5 * time.Second
 
@@ -41,8 +38,10 @@ type task struct {
 	claimed bool // its existing containers are claimed; guarded by the supervisor's mutex
 	// recorded is set if the assignment was read from disk. It may be outdated.
 	recorded bool
-	// received is the time at which the assignment arrived.
+	// received is the time at which the assignment arrived, or at which the task was no longer held.
 	received time.Time
+	// reassigned is readable when a newer assignment has arrived.
+	reassigned chan struct{}
 
 	// wanted is a context that is canceled when the program must stop or must not start, and when
 	// the agent stops.
@@ -82,6 +81,7 @@ type task struct {
 func newTask(s *Supervisor, id string, a *warrenv1.Assignment) *task {
 	t := &task{Supervisor: s, id: id, purged: make(chan struct{}), assignment: a, received: time.Now()}
 	t.stopped, t.removing = make(chan struct{}), make(chan struct{})
+	t.reassigned = make(chan struct{}, 1)
 	t.markStopped = sync.OnceFunc(func() { close(t.stopped) })
 	t.markRemoving = sync.OnceFunc(func() { close(t.removing) })
 	t.wanted, t.cancel = context.WithCancel(s.ctx)
@@ -108,13 +108,17 @@ func (t *task) update(a *warrenv1.Assignment) bool {
 	}
 	t.assignment = a
 	t.applyDesired(after)
+	select {
+	case t.reassigned <- struct{}{}:
+	default:
+	}
 	if status := after.GetStatus(); lifecycle.Ended(status.GetState()) && !lifecycle.Ended(t.progress.Status.GetState()) {
 		// The manager has marked the task as lost. A task that has ended never runs again.
 		t.progress.Status = status
 		t.outbox.drop(t.id)
 		t.Journal.Advance(t.id, t.progress)
 	}
-	return before.GetDesired() != after.GetDesired() ||
+	return before.GetDesired() != after.GetDesired() || before.GetHeld() != after.GetHeld() ||
 		lifecycle.Ended(before.GetStatus().GetState()) != lifecycle.Ended(after.GetStatus().GetState())
 }
 
@@ -248,17 +252,17 @@ func (t *task) run() {
 	}
 }
 
-// waitingForRuntime is the status message of a task that waits for containerd.
-const waitingForRuntime = "waiting for the container runtime, which is down or slow"
-
 // waitForList waits for the first listing of containers. It returns false if the agent stops first.
 func (t *task) waitForList() bool {
-	slow := time.AfterFunc(slowStart, func() {
+	if isClosed(t.listed) {
+		return true
+	}
+	end := t.explainWait("waiting for the list of the node's containers", containerTime, func(text string) {
 		// Report the current attempt, or attempt 1 if there was no attempt yet: managers ignore
 		// reports without an attempt.
-		t.advance(func(s *warrenv1.TaskStatus) { setProgress(s, max(1, s.GetAttempt()), waitingForRuntime) })
+		t.advance(func(s *warrenv1.TaskStatus) { setProgress(s, max(1, s.GetAttempt()), text) })
 	})
-	defer slow.Stop()
+	defer end()
 	select {
 	case <-t.listed:
 		return true
@@ -287,6 +291,13 @@ func (t *task) start(next startPlan) *container {
 	c.ended = w.ended
 	began := time.Now()
 	err := t.retryNotify(t.wanted, func() error {
+		if assignment.GetTask().GetHeld() {
+			released, err := t.awaitRelease(c)
+			if err != nil {
+				return leaveNode(assignment, time.Since(began), err)
+			}
+			assignment, began = released, time.Now()
+		}
 		return leaveNode(assignment, time.Since(began), t.tryStart(c, w, assignment))
 	}, func(tries int, err error) {
 		release()
@@ -337,22 +348,14 @@ func (t *task) start(next startPlan) *container {
 // tryStart does all steps from pulling the image to the running program. Steps that are already
 // done return at once.
 func (t *task) tryStart(c *container, w *watch, a *warrenv1.Assignment) error {
-	slow := time.AfterFunc(slowStart, func() {
-		t.reportProgress(c, waitingForRuntime)
-	})
-	defer slow.Stop()
+	progress := func(text string) { t.reportProgress(c, text) }
 	began := time.Now()
 	if c.tries == 0 {
 		t.step(c, a, StepReceive, t.received, nil)
 	}
 	c.tries++
 	t.recordStart(c)
-	image := imageRef(a)
-	pulled, err := t.Runtime.Pull(t.wanted, image, func(progress string) {
-		slow.Stop()
-		t.reportProgress(c, progress)
-	})
-	slow.Stop()
+	pulled, err := t.pull(t.wanted, imageRef(a), progress)
 	t.step(c, a, StepPull, began, err)
 	if err != nil {
 		return err
@@ -379,7 +382,7 @@ func (t *task) tryStart(c *container, w *watch, a *warrenv1.Assignment) error {
 		return err
 	}
 	// Open the volumes before the task waits for its turn, too: a file server may be slow.
-	if created.VolumeDirs, err = t.openVolumes(c, created); err != nil {
+	if created.VolumeDirs, err = t.openVolumes(t.wanted, created, progress); err != nil {
 		return err
 	}
 	if !t.starts.TryAcquire(1) {
@@ -393,7 +396,8 @@ func (t *task) tryStart(c *container, w *watch, a *warrenv1.Assignment) error {
 	}
 	release := sync.OnceFunc(func() { t.starts.Release(1) })
 	defer release()
-	slow.Reset(slowStart)
+	endWait := t.explainWait("starting the container", containerTime, progress)
+	defer endWait()
 	// The following steps are short, and an interrupted step leaves more to clean up than a
 	// finished one. So only the end of the agent cancels them.
 	creating, lost := time.Now(), t.lostDeviceUsers(a)
@@ -414,7 +418,7 @@ func (t *task) tryStart(c *container, w *watch, a *warrenv1.Assignment) error {
 		s.ExposedPort = pulled.ExposedPort
 	})
 	if a.GetSpec().GetAttached() {
-		slow.Stop()
+		endWait()
 		release() // other tasks must not wait for this task's user
 		waited := time.Now()
 		if c.user, err = t.waitForUser(c); err != nil {
@@ -473,13 +477,13 @@ func (t *task) attach(c *container, a *warrenv1.Assignment) (workload.Attachment
 }
 
 // openVolumes creates, fills and mounts the volumes of the task's template.
-func (t *task) openVolumes(c *container, created workload.Container) (map[string]string, error) {
+func (s *Supervisor) openVolumes(ctx context.Context, created workload.Container, progress func(string)) (map[string]string, error) {
 	if !slices.ContainsFunc(created.Spec.GetContainer().GetMounts(), func(m *warrenv1.Mount) bool {
 		return m.GetType() == warrenv1.MountType_MOUNT_TYPE_VOLUME
 	}) {
 		return nil, nil
 	}
-	return t.Runtime.OpenVolumes(t.wanted, created, func(progress string) { t.reportProgress(c, progress) })
+	return s.Runtime.OpenVolumes(ctx, created, progress)
 }
 
 // recordStart records that the attempt has started. A restarted task stays in the state starting,
@@ -501,7 +505,7 @@ func setProgress(s *warrenv1.TaskStatus, attempt uint32, message string) {
 		s.Attempt, s.State = attempt, warrenv1.TaskState_TASK_STATE_PREPARING
 		s.ContainerId, s.Pid = "", 0
 	}
-	s.Message, s.Reason = message, nil
+	s.Message, s.Reason, s.Prepared = message, nil, false
 }
 
 func (t *task) container(c *container, a *warrenv1.Assignment, image workload.Image, attachment workload.Attachment) workload.Container {

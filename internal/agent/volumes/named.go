@@ -85,19 +85,26 @@ func (s *Store) CreateNamed(v *warrenv1.Volume, fill func(dir string) error) (st
 		return "", err
 	}
 	defer unlock()
-	if dir, ok := s.Named(v.GetMeta().GetId()); ok {
-		if damage := s.Damage(v.GetMeta().GetId()); damage != nil {
+	if dir, err := s.CheckNamed(v.GetMeta().GetId()); dir != "" || err != nil {
+		return dir, err
+	}
+	return s.create(v, fill)
+}
+
+// CheckNamed is like CreateNamed, but returns an empty path instead of creating the volume.
+func (s *Store) CheckNamed(id string) (string, error) {
+	if dir, ok := s.Named(id); ok {
+		if damage := s.Damage(id); damage != nil {
 			return "", damage
 		}
 		return dir, nil
 	}
 	s.mu.Lock()
-	missing := s.expected[v.GetMeta().GetId()]
-	s.mu.Unlock()
-	if missing {
+	defer s.mu.Unlock()
+	if s.expected[id] {
 		return "", ErrMissing
 	}
-	return s.create(v, fill)
+	return "", nil
 }
 
 func (s *Store) create(v *warrenv1.Volume, fill func(dir string) error) (_ string, err error) {

@@ -25,6 +25,11 @@ type Container struct {
 	Volumes    map[string]*warrenv1.Volume
 	VolumeDirs map[string]string
 	Spec       *warrenv1.TaskSpec
+	// Trial is set if the container only shows whether it can be created, and is never started. The task
+	// that it will replace still runs. So it gets no reserved devices, and changes no named volume.
+	Trial bool
+	// Moving is set for a trial container if the data of its volumes is still on another node.
+	Moving bool
 }
 
 // Image is a pulled and unpacked image.

@@ -23,6 +23,7 @@ const (
 // changes of a task come from reports of the agent itself, so they are not sent back.
 type sentState struct {
 	desired warrenv1.DesiredState
+	held    bool
 	lost    bool // the managers have marked the task as lost
 	// image is the digest of the revision's image. A change of the digest is sent only if the task
 	// has not started or will restart.
@@ -43,7 +44,7 @@ func stateToSend(s state.Snapshot, t *warrenv1.Task) sentState {
 
 // stateWithoutImage returns the fields of sentState that depend only on the task.
 func stateWithoutImage(t *warrenv1.Task) sentState {
-	return sentState{desired: t.GetDesired(), lost: t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_LOST}
+	return sentState{desired: t.GetDesired(), held: t.GetHeld(), lost: t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_LOST}
 }
 
 // assigned reports whether t belongs to its node's assignments. A task that was created for a
@@ -63,6 +64,8 @@ func affectsAgent(c state.Change) bool {
 // messages.
 type sentAssignments struct {
 	node string
+	// holds is set if the agent has AGENT_FEATURE_HELD_TASKS.
+	holds bool
 	// mayStop reports whether the agent may already receive the order to stop a task. It returns
 	// false while a node may still send connections to the task. As soon as the task may stop, it
 	// is marked as changed again, so that the agent receives the order.
@@ -82,14 +85,18 @@ func newSentAssignments(node string, mayStop func(state.Snapshot, *warrenv1.Task
 }
 
 // taskForAgent returns the task as the agent may see it now. If the task should stop but may not
-// stop yet, the returned task still has the desired state running.
+// stop yet, the returned task still has the desired state running. The result is nil for a held task if the
+// agent would start it at once.
 func (l *sentAssignments) taskForAgent(s state.Snapshot, t *warrenv1.Task) *warrenv1.Task {
+	if t.GetHeld() && !l.holds && lifecycle.Wanted(t) {
+		return nil
+	}
 	if t == nil || lifecycle.Wanted(t) || l.mayStop(s, t) {
 		return t
 	}
-	held := proto.CloneOf(t)
-	held.Desired = warrenv1.DesiredState_DESIRED_STATE_RUNNING
-	return held
+	running := proto.CloneOf(t)
+	running.Desired = warrenv1.DesiredState_DESIRED_STATE_RUNNING
+	return running
 }
 
 // fullSet yields all assignments of the node in one or more messages.
@@ -101,7 +108,9 @@ func (l *sentAssignments) fullSet(s state.Snapshot) iter.Seq[*warrenv1.Assignmen
 			if !assigned(t) {
 				continue
 			}
-			t = l.taskForAgent(s, t)
+			if t = l.taskForAgent(s, t); t == nil {
+				continue
+			}
 			a := l.assignment(s, t)
 			if size += proto.Size(a); len(piece.Tasks) > 0 && (len(piece.Tasks) >= maxMessageTasks || size > maxMessageBytes) {
 				piece.More = true

@@ -156,6 +156,7 @@ func (l *leadership) startSession(hello *warrenv1.Hello, who caller.Caller, dead
 	node, addr := hello.GetNodeId(), hostOf(who.Addr)
 	s = newSession(l, node, hello.GetInstance(), who.Issuer)
 	s.peersDigest = hello.GetPeersDigest()
+	s.holds = slices.Contains(hello.GetFacts().GetFeatures(), warrenv1.AgentFeature_AGENT_FEATURE_HELD_TASKS)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {

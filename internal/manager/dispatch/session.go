@@ -31,6 +31,7 @@ type session struct {
 	node       string
 	instance   string // from the agent's hello
 	issuer     string // of the agent's certificate
+	holds      bool   // the agent has AGENT_FEATURE_HELD_TASKS
 	monitor    heartbeatMonitor
 	wake       chan struct{} // contains one token when there is something to send
 	ended      chan struct{}
@@ -176,6 +177,7 @@ func (s *session) takeOutgoing() outgoing {
 // send writes marked changes and queued messages to the stream until the session ends.
 func (s *session) send(w messageStream) error {
 	assignments := newSentAssignments(s.node, s.leadership.withdrawals.mayStop, s.leadership.openSecret, s.leadership.logger)
+	assignments.holds = s.holds
 	shared := &sentShared{node: s.node, openSecret: s.leadership.openSecret, logger: s.leadership.logger}
 	for {
 		s.leadership.senders.Wait(nil)
