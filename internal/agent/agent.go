@@ -357,6 +357,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	}
 	a.copies = storage.NewCopies(a.runtime, a.tasks.Tasks, a.Logger)
 	a.opened.run(ctx, a.copies.Run)
+	a.opened.run(ctx, a.copies.Prefetch)
 	a.opened.run(ctx, a.inside.Run)
 	a.opened.run(ctx, a.inside.Record)
 	return nil

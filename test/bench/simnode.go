@@ -85,6 +85,9 @@ func (n *node) attend(ctx context.Context) error {
 	})
 }
 
+// TryTask implements session.Tasks.
+func (*node) TryTask(context.Context, *warrenv1.Assignment, func(string)) error { return nil }
+
 // Addrs implements session.Managers.
 func (n *node) Addrs() []string {
 	n.mu.Lock()

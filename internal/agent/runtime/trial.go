@@ -90,7 +90,7 @@ func createsOutside(mounts []specs.Mount, path string) bool {
 // createTrialProcess creates the process of a trial container, without input and output, and checks its
 // program. If the container lacks files that the real one will have, the program may be among them.
 func (r *Runtime) createTrialProcess(ctx context.Context, c workload.Container, spec *specs.Spec, rootfs []mount.Mount, complete bool) (workload.Process, error) {
-	complete = complete && len(c.Spec.GetPreStart()) == 0
+	complete = complete && !c.Moving && len(c.Spec.GetPreStart()) == 0
 	c.Spec = &warrenv1.TaskSpec{Log: &warrenv1.LogOptions{Driver: warrenv1.LogDriver_LOG_DRIVER_NONE}}
 	process, err := r.createProcess(ctx, c, spec, rootfs)
 	if err == nil {

@@ -285,6 +285,11 @@ func (c *client) serve(ctx context.Context, open *warrenv1.OpenStream, stream *r
 		return c.VolumeFiles.Read(ctx, purpose.ReadVolume, stream)
 	case *warrenv1.OpenStream_WriteVolume:
 		return c.VolumeFiles.Write(ctx, purpose.WriteVolume, stream)
+	case *warrenv1.OpenStream_TryTask:
+		return c.Tasks.TryTask(ctx, purpose.TryTask.GetAssignment(), func(text string) {
+			// If the stream has failed, ctx ends.
+			_ = stream.Send(&warrenv1.RelayRequest{Data: &warrenv1.RelayRequest_Progress{Progress: text}})
+		})
 	case *warrenv1.OpenStream_Exec:
 		return c.Exec.Exec(ctx, purpose.Exec, stream)
 	case *warrenv1.OpenStream_Attach:

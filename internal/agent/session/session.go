@@ -42,6 +42,8 @@ type Secrets interface {
 type Tasks interface {
 	// Apply applies assignments. It does not block.
 	Apply(*warrenv1.Assignments)
+	// TryTask returns an error if the node could not start a task that is about to move to it.
+	TryTask(ctx context.Context, a *warrenv1.Assignment, progress func(string)) error
 }
 
 // Reports contains the status reports of tasks that must be sent to a manager.

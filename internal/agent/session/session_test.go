@@ -105,6 +105,8 @@ func (a *fakeAgent) notify(_ string, problem error) {
 	a.problem = problem
 }
 
+func (*fakeAgent) TryTask(context.Context, *warrenv1.Assignment, func(string)) error { return nil }
+
 func (a *fakeAgent) Apply(assignments *warrenv1.Assignments) { a.applied <- assignments }
 
 func (a *fakeAgent) Ready() <-chan struct{} { return a.ready }

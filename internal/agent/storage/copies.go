@@ -10,6 +10,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/runtime"
 	"github.com/cuemby/warren/internal/agent/supervisor"
+	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -29,36 +30,43 @@ type CopyEngine interface {
 	SetMissing(missing []*warrenv1.MissingImage)
 	NoteCopy(ctx context.Context, image runtime.StoredImage, keep bool) error
 	Copy(ctx context.Context, image string, whole bool) error
+	Pull(ctx context.Context, image string, progress func(string)) (workload.Image, error)
 	CheckRoom(ctx context.Context, size uint64, free float64) error
 }
 
 // Copies gets and keeps the images that the managers want to keep on this node, so that the cluster does
-// not lose them with another node. It is safe for concurrent use.
+// not lose them with another node. It also gets the images of tasks that wait. It is safe for concurrent use.
 type Copies struct {
 	Engine CopyEngine
 	// Tasks returns the current state of the node's tasks.
 	Tasks  func() []supervisor.TaskInfo
 	Logger *slog.Logger
 
-	due chan struct{} // readable if the list has changed
+	due, upcomingDue chan struct{} // readable if the list has changed
 
 	mu   sync.Mutex
 	keep *warrenv1.KeepImages // nil before the first list
+	// fetching is the last image of Prefetch, and stopFetching ends its pull.
+	fetching     string
+	stopFetching context.CancelFunc
 }
 
 // NewCopies returns Copies that change nothing before the first call of Keep.
 func NewCopies(engine CopyEngine, tasks func() []supervisor.TaskInfo, logger *slog.Logger) *Copies {
-	return &Copies{Engine: engine, Tasks: tasks, Logger: logger, due: make(chan struct{}, 1)}
+	return &Copies{Engine: engine, Tasks: tasks, Logger: logger, due: make(chan struct{}, 1), upcomingDue: make(chan struct{}, 1)}
 }
 
 // Keep receives the images that the managers want to keep on this node. It does not block.
 func (c *Copies) Keep(images *warrenv1.KeepImages) {
 	c.mu.Lock()
 	c.keep = images
+	c.stopUnwanted()
 	c.mu.Unlock()
-	select {
-	case c.due <- struct{}{}:
-	default:
+	for _, due := range []chan struct{}{c.due, c.upcomingDue} {
+		select {
+		case due <- struct{}{}:
+		default:
+		}
 	}
 }
 
@@ -165,7 +173,7 @@ func (c *Copies) has(image *warrenv1.KeepImage) bool {
 // waitForTasks waits until no task waits for its image, so that copies do not delay tasks.
 func (c *Copies) waitForTasks(ctx context.Context) {
 	preparing := func(t supervisor.TaskInfo) bool {
-		return t.Status.GetState() == warrenv1.TaskState_TASK_STATE_PREPARING
+		return t.Status.GetState() == warrenv1.TaskState_TASK_STATE_PREPARING && !t.Status.GetPrepared()
 	}
 	for waited := time.Duration(0); waited < tasksFirst && slices.ContainsFunc(c.Tasks(), preparing); waited += taskPause {
 		select {

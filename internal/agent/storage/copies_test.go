@@ -21,6 +21,7 @@ type copyEngine struct {
 	stored  map[string]bool // whether each image is marked as a copy, by digest
 	missing []*warrenv1.MissingImage
 	copied  []string
+	pulled  []string
 	full    bool
 	lost    map[string]bool // images without a source
 }

@@ -31,6 +31,7 @@ func TestHeldTaskStartsOnlyAfterRelease(t *testing.T) {
 		n.start()
 		n.expectPrepared("a")
 		n.reboot()
+		n.start()
 		n.pass(time.Hour)
 		n.expectPrepared("a")
 
@@ -39,6 +40,7 @@ func TestHeldTaskStartsOnlyAfterRelease(t *testing.T) {
 			t.Error("a running task is reported as prepared")
 		}
 		n.reboot()
+		n.start()
 		n.expect("a", 2, running)
 	})
 }
@@ -103,6 +105,7 @@ func TestTrialContainerOfKilledAgentIsNoAttempt(t *testing.T) {
 		n.expectContainers("a-0")
 		n.runtime.setTrouble("remove", nil)
 		n.reboot()
+		n.start()
 		n.expectPrepared("a")
 		n.assign(assignment("a", once))
 		n.expect("a", 1, running)

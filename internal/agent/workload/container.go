@@ -28,7 +28,7 @@ type Container struct {
 	// Trial is set if the container only shows whether it can be created, and is never started. The task
 	// that it will replace still runs. So it gets no reserved devices, and changes no named volume.
 	Trial bool
-	// Moving is set for a trial container if the data of its volumes is still on another node.
+	// Moving is set for a trial container if its volumes and secrets are still on another node.
 	Moving bool
 }
 

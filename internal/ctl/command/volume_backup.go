@@ -197,7 +197,8 @@ type VolumeMove struct {
 
 // Help returns the text below the usage line.
 func (VolumeMove) Help() string {
-	return "Copies the files while the tasks run, stops the tasks, copies what has changed, and starts the tasks on the new node. " +
+	return "While the tasks run, the new node pulls their images, checks that it can start them, and receives the files. " +
+		"Then the command stops the tasks, copies what has changed, and starts the tasks on the new node. " +
 		"Other volumes of these tasks on the same node move too. If the command is interrupted, the volume is completely on one of the two nodes.\n\n" +
 		"Example:\n\n    warrenctl volume move pgdata --to n2"
 }
@@ -228,7 +229,7 @@ func (s *Session) moveVolume(ctx context.Context, req *warrenv1.MoveVolumeReques
 		last = msg
 		meter.note = map[warrenv1.MovePhase]string{
 			warrenv1.MovePhase_MOVE_PHASE_STOPPING: "stopping the tasks", warrenv1.MovePhase_MOVE_PHASE_FINISHING: "copying the last changes",
-			warrenv1.MovePhase_MOVE_PHASE_STARTING: "starting the tasks on " + host,
+			warrenv1.MovePhase_MOVE_PHASE_COPYING: last.GetPreparing(), warrenv1.MovePhase_MOVE_PHASE_STARTING: "starting the tasks on " + host,
 		}[last.GetPhase()]
 		meter.show(last.GetCopiedBytes(), last.GetTotalBytes())
 	}

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -176,7 +177,7 @@ func (l *sentAssignments) assignment(s state.Snapshot, t *warrenv1.Task) *warren
 	if job {
 		spec = specs.JobTask(service.GetSpec(), spec, t.GetSlot())
 	}
-	volumes := taskVolumes(s, t, spec)
+	volumes := slot.Volumes(s, t, spec)
 	return &warrenv1.Assignment{
 		Task: t, Spec: spec, ImageDigest: revision.GetImageDigest(), SecretVersions: secretVersions(s, spec),
 		Volumes: volumes, StoredVolumes: storedVolumes(s, t.GetNodeId(), volumes), ServiceLabels: templateLabels(s, t, spec),

@@ -79,7 +79,9 @@ func New(store *state.Store, proposer loop.Proposer, logger *slog.Logger, option
 	for _, option := range options {
 		option(d)
 	}
-	d.images = imagesources.New(imagesources.Options{Store: store, Held: d.HeldImages, Keeps: d.keeps, Pushed: state.Snapshot.IsPushed, Logger: logger})
+	d.images = imagesources.New(imagesources.Options{
+		Store: store, Held: d.HeldImages, Keeps: d.keeps, Expected: d.expectedImages, Pushed: state.Snapshot.IsPushed, Logger: logger,
+	})
 	return d
 }
 

@@ -42,6 +42,7 @@ func (l *leadership) markCopies() {
 func (l *leadership) planCopies() error {
 	timer := time.NewTimer(reportTime)
 	defer timer.Stop()
+	var forecast imagecopies.Forecast
 	for {
 		select {
 		case <-timer.C:
@@ -58,13 +59,15 @@ func (l *leadership) planCopies() error {
 		if plan == nil {
 			plan = map[string][]*warrenv1.KeepImage{}
 		}
+		upcoming := forecast.Upcoming(s, began)
 		l.mu.Lock()
 		for node, session := range l.sessions {
-			if l.held[node] != nil && (l.keeps == nil || !slices.EqualFunc(l.keeps[node], plan[node], equalImage)) {
-				session.keepImages(plan[node], true)
+			same := slices.EqualFunc(l.keeps[node], plan[node], equalImage) && slices.Equal(l.upcoming[node], upcoming[node])
+			if l.held[node] != nil && (l.keeps == nil || !same) {
+				session.keepImages(plan[node], upcoming[node])
 			}
 		}
-		l.keeps = plan
+		l.keeps, l.upcoming = plan, upcoming
 		l.mu.Unlock()
 		timer.Reset(max(planInterval, planShare*time.Since(began)))
 	}
@@ -72,13 +75,10 @@ func (l *leadership) planCopies() error {
 
 func equalImage(a, b *warrenv1.KeepImage) bool { return proto.Equal(a, b) }
 
-// keepImages tells the agent which images the node must keep, if this is known.
-func (s *session) keepImages(images []*warrenv1.KeepImage, known bool) {
-	if !known {
-		return
-	}
+// keepImages tells the agent which images the node must keep, and which it will probably need.
+func (s *session) keepImages(images []*warrenv1.KeepImage, upcoming []string) {
 	s.mu.Lock()
-	s.keep = &warrenv1.KeepImages{Images: images}
+	s.keep = &warrenv1.KeepImages{Images: images, Upcoming: upcoming}
 	s.mu.Unlock()
 	s.wakeSender()
 }
@@ -112,6 +112,17 @@ func (d *Dispatcher) keeps(node, digest string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.ContainsFunc(l.keeps[node], func(i *warrenv1.KeepImage) bool { return strings.HasSuffix(i.GetImage(), "@"+digest) })
+}
+
+// expectedImages returns the images that a node gets for tasks which are not assigned to it yet.
+func (d *Dispatcher) expectedImages(s state.Snapshot, node string) []string {
+	images := imagecopies.Arriving(s, node)
+	if l, _ := d.current(); l != nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		images = append(images, l.upcoming[node]...)
+	}
+	return images
 }
 
 // ImageCauses explains that only one node has the image of a service, although other nodes may run the

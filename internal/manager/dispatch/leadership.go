@@ -72,6 +72,7 @@ type leadership struct {
 	held         heldImages
 	missing      map[string][]*warrenv1.MissingImage // by node
 	keeps        map[string][]*warrenv1.KeepImage    // by node; nil until the first plan
+	upcoming     map[string][]string                 // by node: the images of tasks that wait
 	copiesDue    chan struct{}                       // readable if the nodes may have to keep other images
 }
 
@@ -342,6 +343,9 @@ func (l *leadership) markChange(now state.Snapshot, c state.Change) {
 	}
 	switch key := state.KeyOf(object); key.Table {
 	case statev1.Table_TABLE_TASK:
+		if before, _ := c.Before.(*warrenv1.Task); !assigned(before) {
+			l.markCopies() // the task waits, or changes where waiting tasks will run
+		}
 		// A task never changes its node, so it is enough to look at the newer object.
 		if node := object.(*warrenv1.Task).GetNodeId(); node != "" && affectsAgent(c) {
 			if s := l.session(node); s != nil {

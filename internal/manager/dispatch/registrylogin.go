@@ -3,6 +3,7 @@ package dispatch
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
@@ -18,7 +19,7 @@ import (
 func (d *Dispatcher) GetRegistryLogin(ctx context.Context, req *warrenv1.GetRegistryLoginRequest) (*warrenv1.GetRegistryLoginResponse, error) {
 	s, registry := d.store.Snapshot(), specs.RegistryName(req.GetRegistry())
 	secret := s.Secret(specs.SecretID(warrenv1.SecretKind_SECRET_KIND_REGISTRY_LOGIN, registry))
-	if secret == nil || !pullsFrom(s, caller.From(ctx).Name, registry) {
+	if secret == nil || !d.pullsFrom(s, caller.From(ctx).Name, registry) {
 		return nil, connect.NewError(connect.CodeNotFound, "the cluster has no login for this registry, or no task of the node needs it")
 	}
 	value, err := d.openSecret(s, secret.GetMeta().GetId(), specs.CurrentVersion(secret).GetNumber())
@@ -35,13 +36,14 @@ func (d *Dispatcher) GetRegistryLogin(ctx context.Context, req *warrenv1.GetRegi
 	return &warrenv1.GetRegistryLoginResponse{Username: login.GetUsername(), Password: login.GetPassword()}, nil
 }
 
-// pullsFrom reports whether a task of the node that has not ended uses an image of the registry.
-func pullsFrom(s state.Snapshot, node, registry string) bool {
+// pullsFrom reports whether a task of the node that has not ended, or one that the node expects, uses an
+// image of the registry.
+func (d *Dispatcher) pullsFrom(s state.Snapshot, node, registry string) bool {
 	for t := range s.TasksByNode(node) {
 		image := s.Revision(t.GetServiceId(), t.GetRevision()).GetTask().GetContainer().GetImage()
 		if !lifecycle.Ended(t.GetStatus().GetState()) && specs.ImageRegistry(image) == registry {
 			return true
 		}
 	}
-	return false
+	return slices.ContainsFunc(d.expectedImages(s, node), func(image string) bool { return specs.ImageRegistry(image) == registry })
 }

@@ -11,33 +11,12 @@ import (
 
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/rollout/policy"
+	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
-
-// taskVolumes returns the named volumes that the container of a task mounts, by the source of the
-// mount. A volume that was deleted is missing.
-func taskVolumes(s state.Snapshot, t *warrenv1.Task, spec *warrenv1.TaskSpec) map[string]*warrenv1.Volume {
-	var volumes map[string]*warrenv1.Volume
-	for _, m := range spec.GetContainer().GetMounts() {
-		if !specs.IsNamedVolume(m) {
-			continue
-		}
-		name, err := specs.VolumeName(m, t.GetServiceName(), t.GetSlot())
-		if err != nil {
-			continue // the API refuses such a name
-		}
-		if v := s.VolumeByName(name); v != nil {
-			if volumes == nil {
-				volumes = map[string]*warrenv1.Volume{}
-			}
-			volumes[m.GetSource()] = v
-		}
-	}
-	return volumes
-}
 
 // mustKill reports whether a lost task writes to a file server on which another node runs its
 // replacement now. The lost task's node was cut off from the managers, but perhaps not from the
@@ -275,7 +254,7 @@ func volumesInUse(s state.Snapshot, node string) map[string][]string {
 		if !assigned(t) || lifecycle.Ended(t.GetStatus().GetState()) {
 			continue
 		}
-		for _, v := range taskVolumes(s, t, s.Revision(t.GetServiceId(), t.GetRevision()).GetTask()) {
+		for _, v := range slot.Volumes(s, t, s.Revision(t.GetServiceId(), t.GetRevision()).GetTask()) {
 			slot := lifecycle.Name(t, s.Hostname(node))
 			if id := v.GetMeta().GetId(); !slices.Contains(used[id], slot) {
 				used[id] = append(used[id], slot)

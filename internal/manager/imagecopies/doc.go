@@ -4,5 +4,5 @@
 // Start with Plan. It is a pure function of the state and of the images that nodes have reported. For
 // each image that a service uses, or that a rollback needs, it chooses nodes where the service may run:
 // nodes that have the image already come first. ExistsOnce finds the image of a service that only one
-// node has.
+// node has. Forecast finds the nodes that should pull the images of tasks that wait.
 package imagecopies

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -62,7 +64,7 @@ func (s *Sources) LocateImage(ctx context.Context, node string, stream Stream) e
 		return connect.NewError(connect.CodeInvalidArgument, "the first message must name the image")
 	}
 	now := s.Store.Snapshot()
-	if !s.Keeps(node, start.GetDigest()) && !needs(now, node, start) {
+	if !s.Keeps(node, start.GetDigest()) && !needs(now, node, start) && !s.expects(now, node, start) {
 		return connect.NewError(connect.CodePermissionDenied, "no task of the node needs this image")
 	}
 	p := &pull{node: node, pushed: s.Pushed(now, start.GetDigest()), unreached: map[string]bool{}, ready: make(chan struct{}, 1)}
@@ -116,6 +118,16 @@ func needs(s state.Snapshot, node string, image *warrenv1.LocateStart) bool {
 		}
 	}
 	return false
+}
+
+// expects reports whether the node gets the image for a task that is not assigned to it yet.
+func (s *Sources) expects(now state.Snapshot, node string, image *warrenv1.LocateStart) bool {
+	return s.Expected != nil && slices.ContainsFunc(s.Expected(now, node), func(expected string) bool {
+		if _, digest, pinned := strings.Cut(expected, "@"); pinned {
+			return digest == image.GetDigest()
+		}
+		return specs.SameRepository(expected, image.GetImage())
+	})
 }
 
 // handle handles a message of an agent.

@@ -32,6 +32,8 @@ type Options struct {
 	Held func() iter.Seq2[string, *warrenv1.HeldImage]
 	// Keeps reports whether a node must keep an image, although perhaps no task needs it. It may be nil.
 	Keeps func(node, digest string) bool
+	// Expected returns the images that a node gets for tasks which are not assigned to it yet. It may be nil.
+	Expected func(s state.Snapshot, node string) []string
 	// Pushed reports whether a user has pushed this image to the cluster. No registry has it then.
 	// Pushed may be nil.
 	Pushed func(s state.Snapshot, digest string) bool

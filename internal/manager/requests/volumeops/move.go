@@ -103,7 +103,7 @@ type volumeTransfer struct {
 	read, total int64
 }
 
-// prepare checks the request, creates the new copies, and opens the streams.
+// prepare checks the request, creates the new copies, prepares the new node, and opens the streams.
 func (m *volumeMove) prepare(ctx context.Context, req *warrenv1.MoveVolumeRequest) error {
 	h := m.service
 	_, err := h.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
@@ -130,6 +130,9 @@ func (m *volumeMove) prepare(ctx context.Context, req *warrenv1.MoveVolumeReques
 		if err := canRunOn(s, m.copies, node); err != nil {
 			return err
 		}
+		if err := checkRoom(s, m.copies, node); err != nil {
+			return err
+		}
 		for _, c := range m.copies {
 			if err := m.hold.checkFree(s, c); err != nil {
 				return err
@@ -141,6 +144,9 @@ func (m *volumeMove) prepare(ctx context.Context, req *warrenv1.MoveVolumeReques
 		return nil
 	})
 	if err != nil {
+		return err
+	}
+	if err := m.tryTasks(ctx); err != nil {
 		return err
 	}
 	s := h.Store.Snapshot()

@@ -1,0 +1,75 @@
+package imagecopies
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/manager/state/statetest"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+func TestUpcomingImages(t *testing.T) {
+	rollout := func(is warrenv1.RolloutState) func(*warrenv1.Service) {
+		return func(s *warrenv1.Service) { s.Rollout = &warrenv1.Rollout{From: 1, To: 2, State: is} }
+	}
+	task := func(node string, revision uint64) state.Object {
+		is := warrenv1.TaskState_TASK_STATE_RUNNING
+		if node == "" {
+			is = warrenv1.TaskState_TASK_STATE_PENDING
+		}
+		return statetest.Task(fmt.Sprint("t", revision), "web", 1, node, statetest.In(is), func(t *warrenv1.Task) { t.Revision = revision })
+	}
+	drainedNode := node("old", func(n *warrenv1.Node) { n.Spec.Availability = warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN })
+	running := rollout(warrenv1.RolloutState_ROLLOUT_STATE_RUNNING)
+	for name, c := range map[string]struct {
+		edit    func(*warrenv1.Service)
+		objects []state.Object
+		nodes   int
+		on      string // empty for any node
+	}{
+		"nothing waits":      {func(*warrenv1.Service) {}, []state.Object{task("n7", 2)}, 0, ""},
+		"turn in a rollout":  {running, []state.Object{task("n7", 1)}, 1, "n7"},
+		"replacement exists": {running, []state.Object{task("n7", 1), task("n7", 2)}, 0, ""},
+		"paused rollout":     {rollout(warrenv1.RolloutState_ROLLOUT_STATE_PAUSED), []state.Object{task("n7", 1)}, 0, ""},
+		"turn in a drain":    {func(*warrenv1.Service) {}, []state.Object{drainedNode, task("old", 2)}, 1, ""},
+		"new constraint": {func(s *warrenv1.Service) {
+			running(s)
+			s.Spec.Placement = &warrenv1.Placement{Constraints: []string{"node.id==n9"}}
+		}, []state.Object{task("n7", 1)}, 1, "n9"},
+		"dependency": {func(s *warrenv1.Service) {
+			s.Spec.DependsOn = []*warrenv1.Dependency{{Service: "db"}}
+		}, []state.Object{task("", 2)}, 1, ""},
+	} {
+		web := service("web", "old", "new")
+		c.edit(web[0].(*warrenv1.Service))
+		s := statetest.New(t, slices.Concat(nodes(20), web, c.objects)...).Snapshot()
+		got := new(Forecast).Upcoming(s, time.Now())
+		if len(got) != c.nodes {
+			t.Errorf("%s: got %v, want %d nodes", name, got, c.nodes)
+		}
+		for node, images := range got {
+			if node == "old" || c.on != "" && node != c.on || !slices.Equal(images, []string{"docker.io/library/new:1@sha256:new"}) {
+				t.Errorf("%s: got %v", name, got)
+			}
+		}
+	}
+}
+
+func TestUpcomingImageDoesNotFollowEveryGuess(t *testing.T) {
+	var forecast Forecast
+	asked := 0
+	for i := range 20 {
+		web := service("web", "new")
+		spec := web[0].(*warrenv1.Service).GetSpec()
+		spec.DependsOn = []*warrenv1.Dependency{{Service: "db"}}
+		spec.Placement = &warrenv1.Placement{Constraints: []string{fmt.Sprint("node.id==n", i+1)}}
+		waiting := statetest.Task("t", "web", 1, "", statetest.In(warrenv1.TaskState_TASK_STATE_PENDING))
+		asked += len(forecast.Upcoming(statetest.New(t, append(slices.Concat(nodes(20), web), waiting)...).Snapshot(), time.Now()))
+	}
+	if asked != maxGuesses {
+		t.Errorf("%d nodes have pulled the image of one task, want %d", asked, maxGuesses)
+	}
+}
