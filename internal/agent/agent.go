@@ -428,6 +428,7 @@ func (a *agent) session(ctx context.Context, mine *pki.Credentials, onChange fun
 		SharedFiles:  &a.shared,
 		ImageSources: &a.sources,
 		Ingress:      a.ingress,
+		Requests:     a.ingress,
 		AllowFormat:  a.allowFormat,
 		OnChange: func(manager string, problem error) {
 			a.docker.Prefer(manager)

@@ -224,7 +224,7 @@ func newParts(c Config) *parts {
 			p.link.Report(states)
 		},
 	})
-	p.proxy = proxy.New(proxy.Options{Logger: c.Logger, Observe: func(r *proxy.Request) {
+	p.proxy = proxy.New(proxy.Options{Logger: c.Logger, Counted: p.link.ReportRequests, Observe: func(r *proxy.Request) {
 		route := ingressmetrics.Route{Service: r.ServiceName, Host: r.Host, Path: r.Path}
 		if r.Stream {
 			p.metrics.ObserveStream(route, r.Status)

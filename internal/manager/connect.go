@@ -30,6 +30,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/raftnode"
 	"github.com/cuemby/warren/internal/manager/rafttransport"
 	"github.com/cuemby/warren/internal/manager/relay"
+	"github.com/cuemby/warren/internal/manager/requestcheck"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/imageops"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -69,6 +70,7 @@ func (m *Manager) connect() {
 		ElectionWait: o.electionWait(), Logger: o.Logger,
 	})
 	m.forwarder = m.newForwarder()
+	m.comparisons = requestcheck.NewWorker(m.store, m.proposer("requests"), m.logger)
 	m.dispatcher = m.newDispatcher()
 
 	m.authority = authority.New(m.store, m.node)
@@ -189,6 +191,7 @@ func (m *Manager) newDispatcher() *dispatch.Dispatcher {
 		return m.authority.SealSecret(id, version, value)
 	}
 	options := []dispatch.Option{dispatch.WithManagerAddrs(m.membership.Addrs), dispatch.WithSecrets(openSecret), dispatch.WithSharedFiles(sealSecret)}
+	options = append(options, dispatch.WithRequestCounts(m.comparisons.Receive))
 	if m.traces != nil {
 		options = append(options, dispatch.WithObserver(m.traces))
 	}

@@ -29,7 +29,8 @@ const (
 )
 
 // leaderWork returns the work that runs while this manager is the leader: the dispatcher, which
-// serves agents, the backups of schedules, the search for newer images, and the control loops.
+// serves agents, the backups of schedules, the search for newer images, the comparison of web
+// requests, and the control loops.
 func (m *Manager) leaderWork(since time.Time) []leadership.Work {
 	if nodes := m.store.Snapshot().NodeCount(); nodes > manyNodes && m.options.RaftMultiplier < manyNodesMultiplier && len(m.membership.Peers()) > 0 {
 		m.logger.Warn("the leader may change again and again while so many nodes connect: set raft-multiplier to 5 on all managers", "nodes", nodes)
@@ -44,7 +45,7 @@ func (m *Manager) leaderWork(since time.Time) []leadership.Work {
 		return m.newBackups().Run(ctx)
 	}
 	images := newerimages.Worker{Checker: m.newerImages, Store: m.store, Proposer: m.proposer("images"), Logger: m.logger}
-	work := []leadership.Work{m.dispatcher.Run, backUp, m.newAlerts().Run, images.Run, m.membership.TrackReachable}
+	work := []leadership.Work{m.dispatcher.Run, backUp, m.newAlerts().Run, images.Run, m.comparisons.Run, m.membership.TrackReachable}
 	for _, l := range controlloops.New(controlloops.Dependencies{NewID: id.New, LeadingSince: since, Build: format.This()}) {
 		work = append(work, func(ctx context.Context) error {
 			return loop.Run(ctx, m.store, m.proposer(l.Declare().Name), l, m.logger, m.metrics)

@@ -27,6 +27,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/newerimages"
 	"github.com/cuemby/warren/internal/manager/raftnode"
 	"github.com/cuemby/warren/internal/manager/relay"
+	"github.com/cuemby/warren/internal/manager/requestcheck"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/traces"
 	metricsserver "github.com/cuemby/warren/internal/metrics"
@@ -69,6 +70,7 @@ type Manager struct {
 	dispatcher  *dispatch.Dispatcher
 	exchange    *relay.Exchange // connects this manager to agents, for calls and backups
 	newerImages *newerimages.Checker
+	comparisons *requestcheck.Worker
 
 	// The path of requests to their handlers.
 	listener  *listener.Server

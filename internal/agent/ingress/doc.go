@@ -5,6 +5,7 @@
 //
 // Start with Hub. Serve serves the socket, and Run reads the changes of services from the overlay.
 // process.go contains the connection of one warren-ingress process. access.go stores access logs.
+// requests.go passes the counts of requests on to the leader.
 //
 // While the agent is away, warren-ingress continues with what it has received.
 package ingress

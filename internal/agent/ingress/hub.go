@@ -69,6 +69,8 @@ type Hub struct {
 	Options
 	serving  sync.RWMutex  // held for reading by each call of the socket
 	stopping chan struct{} // closed when Serve must end
+	// requestsChanged is readable if `requests` may contain unsent counts.
+	requestsChanged chan struct{}
 
 	mu        sync.Mutex
 	source    Services // nil until Run is called
@@ -85,6 +87,7 @@ type Hub struct {
 	// hosts that have no route any more.
 	certificates map[string]*warrenv1.CertificateState
 	renewals     uint64 // the number of the last renewal
+	requests     map[requestSource]*keptRequests
 
 	// logging protects the writers of access logs. While lines are written, which can take long on
 	// a slow disk, changes of tasks must not wait. Lock it after mu.
@@ -101,6 +104,7 @@ func New(o Options) *Hub {
 		Options: o, stopping: make(chan struct{}), version: string(version), settingsReceived: received,
 		services: map[string]*warrenv1.WebService{}, writers: map[string]*logs.Writer{},
 		certificates: map[string]*warrenv1.CertificateState{},
+		requests:     map[requestSource]*keptRequests{}, requestsChanged: make(chan struct{}, 1),
 	}
 }
 

@@ -235,6 +235,8 @@ func (h *Hub) receive(p *process, stream warrenv1connect.IngressServiceAttendIng
 			h.mu.Unlock()
 		case *warrenv1.AttendIngressRequest_Access:
 			h.writeAccess(m.Access)
+		case *warrenv1.AttendIngressRequest_Requests:
+			h.keepRequests(m.Requests)
 		case *warrenv1.AttendIngressRequest_Certificates:
 			h.mu.Lock()
 			if n := len(h.processes); n > 0 && h.processes[n-1] == p {

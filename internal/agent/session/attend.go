@@ -46,6 +46,7 @@ type session struct {
 	volumes  bool                // the manager accepts reports about volumes
 	locates  bool                // the manager knows the sources of images
 	watches  bool                // the manager accepts reports about watched nodes
+	compares bool                // the manager accepts counts of web requests, and the node may have some
 	asked    chan struct{}       // readable if the manager waits for a heartbeat
 	// kept and held are nil if the manager does not accept such reports.
 	kept *reportedList[*warrenv1.KeptService]
@@ -138,7 +139,7 @@ func (s *session) handshake(peersDigest []byte) error {
 	if theirs := welcome.GetClusterId(); theirs != s.ClusterID {
 		return otherCluster(s.ClusterID, theirs)
 	}
-	s.volumes = welcome.GetVolumes()
+	s.volumes, s.compares = welcome.GetVolumes(), welcome.GetRequestCounts() && s.Requests != nil
 	if welcome.GetKeptOutput() {
 		s.kept = &reportedList[*warrenv1.KeptService]{id: (*warrenv1.KeptService).GetServiceId}
 	}
@@ -235,7 +236,7 @@ func (s *session) receive(ctx context.Context) error {
 // session until the new one is open, and then returns the new session.
 func (s *session) transmit(ctx context.Context, received <-chan error) (*session, error) {
 	s.Reports.Rewind()
-	if err := cmp.Or(s.sendFirstVolumes(), s.sendOverlayStatus(), s.sendEndpointsVersion(), s.sendKept(), s.sendHeld(), s.sendWatched()); err != nil && !errors.Is(err, io.EOF) {
+	if err := cmp.Or(s.sendFirstVolumes(), s.sendOverlayStatus(), s.sendEndpointsVersion(), s.sendKept(), s.sendHeld(), s.sendWatched(), s.sendRequests(true)); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
 	heartbeat := time.NewTimer(time.Duration(s.interval.Load()))
@@ -286,6 +287,8 @@ func (s *session) transmit(ctx context.Context, received <-chan error) (*session
 			err = s.sendVolumes()
 		case <-s.Logs.KeptChanged():
 			err = s.sendKept()
+		case <-s.requestsChanged():
+			err = s.sendRequests(false)
 		case <-held:
 			err = s.sendHeld()
 		case <-s.Network.Changed():

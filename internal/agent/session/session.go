@@ -208,6 +208,8 @@ type Options struct {
 	Upgrades    Upgrades
 	// Ingress may be nil.
 	Ingress Ingress
+	// Requests may be nil.
+	Requests Requests
 	// AllowFormat, if set, is called with the newest format in which the agent may write its data.
 	// 0 means the first format.
 	AllowFormat func(format uint32)

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cuemby/warren/internal/ingress/counts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -39,6 +40,7 @@ type outbox struct {
 	// not have.
 	certificates map[string]*warrenv1.CertificateState
 	unsent       map[string]bool
+	requests     []*counts.Service // whose counts have changed
 }
 
 func newOutbox() *outbox {
@@ -122,6 +124,11 @@ func (o *outbox) take(ctx context.Context) (*warrenv1.AttendIngressRequest, erro
 func (o *outbox) next() *warrenv1.AttendIngressRequest {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	if o.applied == 0 {
+		if m := o.nextRequests(); m != nil {
+			return m
+		}
+	}
 	switch {
 	case o.applied > 0:
 		version := o.applied

@@ -89,7 +89,7 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 		}
 		x.attempt = attempt{task: e.task}
 		x.request.TaskID = e.task.id
-		response, err := x.send(r, e)
+		response, err := x.sendAndCount(r, e)
 		if err == nil {
 			if x.preflight {
 				limitToCORS(response)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/caddyserver/caddy/v2"
 	"github.com/caddyserver/caddy/v2/modules/caddyhttp"
@@ -17,6 +18,7 @@ import (
 	"github.com/caddyserver/caddy/v2/modules/caddyhttp/reverseproxy"
 	"golang.org/x/net/http/httpguts"
 
+	"github.com/cuemby/warren/internal/ingress/counts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -24,6 +26,9 @@ import (
 type Options struct {
 	// Observe, if set, is called after each request. It may keep the request.
 	Observe func(*Request)
+	// Counted, if set, is called during rollouts when the counts of a service must be reported after a
+	// delay. It must not block.
+	Counted func(s *counts.Service, delay time.Duration)
 	// Logger receives problems of the configuration. Problems of single requests are part of
 	// Request. Default: slog.Default().
 	Logger *slog.Logger
@@ -49,7 +54,10 @@ func New(o Options) *Proxy {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
-	p := &Proxy{options: o, updates: newUpdateState(o.Logger)}
+	if o.Counted == nil {
+		o.Counted = func(*counts.Service, time.Duration) {}
+	}
+	p := &Proxy{options: o, updates: newUpdateState(o)}
 	p.closed, p.close = context.WithCancel(context.Background())
 	p.hosts.Store(&hostTable{})
 	return p

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/caddyserver/caddy/v2/modules/caddyhttp/reverseproxy"
+
+	"github.com/cuemby/warren/internal/ingress/counts"
 )
 
 const (
@@ -56,6 +58,9 @@ type task struct {
 	// direct has the connections for most requests: HTTP/1.1 without a body.
 	direct directTransport
 	conns  connections
+	counts *counts.Task
+	// contacts is the number of responses and of connections that the task has accepted.
+	contacts atomic.Uint64
 }
 
 func newTask(id, address string) *task {
@@ -173,6 +178,7 @@ func (t *task) dial(ctx context.Context, network, address string) (net.Conn, err
 		return nil, reverseproxy.NewDialError(err)
 	}
 	t.avoidUntil.Store(0)
+	t.contacts.Add(1)
 	return t.conns.add(conn), nil
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/tls"
-	"log/slog"
 	"maps"
 	"net"
 	"slices"
@@ -14,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/cuemby/warren/internal/ingress/counts"
 	"github.com/cuemby/warren/internal/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -27,6 +27,7 @@ type updateState struct {
 	// received contains the names that the messages of a full update have listed so far. It is nil
 	// if no full update is being received.
 	received *received
+	counted  func(*counts.Service, time.Duration) // see Options.Counted
 }
 
 type received struct{ services, files map[string]bool }
@@ -38,15 +39,16 @@ type service struct {
 	routes  []*route
 	tasks   map[string]*task   // by id
 	targets map[uint32]*target // by port
+	counts  *counts.Service
 	// For the dashboard: the CAs of the managers, and how tasks verify the managers.
 	roots    [][]byte
 	managers *tls.Config
 }
 
-func newUpdateState(logger *slog.Logger) updateState {
+func newUpdateState(o Options) updateState {
 	return updateState{
 		services: map[string]*service{}, routes: map[string][]*route{},
-		files: userFiles{logger: logger, files: map[string]*userFile{}},
+		files: userFiles{logger: o.Logger, files: map[string]*userFile{}}, counted: o.Counted,
 	}
 }
 
@@ -120,7 +122,7 @@ func (p *Proxy) Apply(u *warrenv1.IngressUpdate) {
 func (s *updateState) setService(web *warrenv1.WebService, changed map[string]bool) []*task {
 	current := s.services[web.GetServiceId()]
 	if current == nil {
-		current = &service{targets: map[uint32]*target{}}
+		current = &service{targets: map[uint32]*target{}, counts: counts.NewService(web.GetServiceId(), s.counted)}
 		s.services[web.GetServiceId()] = current
 	}
 	sameRoutes := current.name != nil && current.name.name == web.GetServiceName() &&
@@ -141,6 +143,7 @@ func (s *updateState) setService(web *warrenv1.WebService, changed map[string]bo
 	if !slices.EqualFunc(current.roots, web.GetManagerRoots(), bytes.Equal) {
 		current.roots, current.managers = web.GetManagerRoots(), pki.ManagersConfig(web.GetManagerRoots())
 	}
+	current.counts.Update(web)
 	withdrawn := current.setTasks(web.GetGroups())
 	if sameRoutes {
 		return withdrawn
@@ -202,10 +205,10 @@ func (s *service) setTasks(groups []*warrenv1.WebTaskGroup) []*task {
 	tasks := map[string]*task{}
 	for _, g := range groups {
 		for _, web := range g.GetTasks() {
-			t := s.tasks[web.GetTaskId()]
-			if t == nil || t.address != web.GetAddress() || t.managers != s.managers {
+			t, counted := s.tasks[web.GetTaskId()], s.counts.Task(web.GetTaskId())
+			if t == nil || t.address != web.GetAddress() || t.managers != s.managers || t.counts != counted {
 				t = newTask(web.GetTaskId(), web.GetAddress())
-				t.managers = s.managers
+				t.managers, t.counts = s.managers, counted
 			}
 			tasks[t.id] = t
 		}

@@ -42,6 +42,7 @@ type Dispatcher struct {
 	sealSecret   SealSecret
 	observer     Observer // nil for none
 	images       *imagesources.Sources
+	requests     func(node string, counts *warrenv1.RequestCounts) // nil for none
 	// alive reports whether a node's agent answers in its current session. If it is nil, each new
 	// session replaces the session before it.
 	alive func(ctx context.Context, node string) bool
@@ -70,6 +71,11 @@ type Observer interface {
 // WithObserver sets the observer.
 func WithObserver(by Observer) Option {
 	return func(d *Dispatcher) { d.observer = by }
+}
+
+// WithRequestCounts sets the function that receives the counts of web requests. It must not block.
+func WithRequestCounts(receive func(node string, counts *warrenv1.RequestCounts)) Option {
+	return func(d *Dispatcher) { d.requests = receive }
 }
 
 // New returns a dispatcher. It serves sessions while Run is running. Agents that connect shortly

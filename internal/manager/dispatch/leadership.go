@@ -43,6 +43,7 @@ type leadership struct {
 	openSecret    OpenSecret
 	observer      Observer // nil for none
 	alive         func(ctx context.Context, node string) bool
+	requests      func(node string, counts *warrenv1.RequestCounts) // nil for none
 	logger        *slog.Logger
 	peers         encodedPeers
 	senders       *turns.Queue
@@ -79,7 +80,7 @@ type leadership struct {
 func newLeadership(ctx context.Context, s state.Snapshot, d *Dispatcher) *leadership {
 	l := &leadership{
 		ctx: ctx, store: d.store, proposer: d.proposer, directory: d.directory, openSecret: d.openSecret, observer: d.observer, alive: d.alive, logger: d.logger,
-		nodeWriter: newNodeWriter(d.store, d.proposer, d.logger), senders: turns.New(sendersAtOnce),
+		nodeWriter: newNodeWriter(d.store, d.proposer, d.logger), senders: turns.New(sendersAtOnce), requests: d.requests,
 		began: time.Now(), asked: map[string]struct{}{}, answered: map[string]struct{}{},
 		sessions: map[string]*session{}, audience: audience{}, needed: neededBy{}, peers: encodedPeers{nodes: map[string]encodedPeer{}}, formerly: map[string][]string{}, expected: map[string]chan struct{}{}, disconnected: map[string]time.Time{}, volumes: newVolumeReports(), kept: keptOutput{}, held: heldImages{},
 		missing: map[string][]*warrenv1.MissingImage{}, copiesDue: make(chan struct{}, 1),
@@ -118,6 +119,7 @@ func (l *leadership) serve(ctx context.Context, w messageStream, hello *warrenv1
 	interval := l.interval()
 	if err := w.Send(&warrenv1.AttendResponse{Message: &warrenv1.AttendResponse_Welcome{Welcome: &warrenv1.Welcome{
 		ClusterId: cluster.GetMeta().GetId(), HeartbeatInterval: durationpb.New(interval), Volumes: true, KeptOutput: true, HeldImages: true, WatchedNodes: true,
+		RequestCounts: l.requests != nil,
 	}}}); err != nil {
 		return err
 	}
@@ -266,6 +268,10 @@ func (l *leadership) receive(s *session, w messageStream, volumes bool) {
 			l.receiveHeld(s, m.HeldImages)
 		case *warrenv1.AttendRequest_WatchedNodes:
 			l.receiveWatched(s, m.WatchedNodes)
+		case *warrenv1.AttendRequest_Requests:
+			if l.requests != nil {
+				l.requests(s.node, m.Requests)
+			}
 		case *warrenv1.AttendRequest_InForce:
 			l.withdrawals.acknowledge(s, m.InForce.GetVersion())
 		case *warrenv1.AttendRequest_Goodbye:

@@ -23,7 +23,7 @@ func ServiceFront(s *warrenv1.Service) *warrenv1.ServiceFront {
 		Vip: s.GetEndpoint().GetVip(), Networks: ownNetworksFirst(s.GetSpec()),
 		Shares: policy.Shares(s), HostPorts: s.GetSpec().GetTask().GetHostPorts(),
 		Routes: s.GetSpec().GetRoutes(), RevisionPorts: s.GetRevisionPorts(),
-		Stack: s.GetSpec().GetLabels()[specs.StackLabel],
+		Stack: s.GetSpec().GetLabels()[specs.StackLabel], Compared: policy.Compared(s),
 	}
 	for _, p := range s.GetEndpoint().GetPorts() {
 		p = withTarget(p, s.GetSpec())
@@ -86,6 +86,7 @@ func ServiceFrontChanged(before, after *warrenv1.Service) bool {
 		!slices.EqualFunc(before.GetSpec().GetEndpoint().GetPorts(), after.GetSpec().GetEndpoint().GetPorts(), samePort) ||
 		!slices.EqualFunc(before.GetRevisionPorts(), after.GetRevisionPorts(), samePorts) ||
 		!sameRoutes(before.GetSpec().GetRoutes(), after.GetSpec().GetRoutes()) ||
+		!proto.Equal(policy.Compared(before), policy.Compared(after)) ||
 		specs.OnOverlay(before.GetSpec().GetTask()) != specs.OnOverlay(after.GetSpec().GetTask())
 }
 

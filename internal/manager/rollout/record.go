@@ -73,6 +73,9 @@ func (v *survey) next(failures map[uint64]string) *warrenv1.Service {
 		if next := v.handleFailure(failures); next != nil {
 			return next
 		}
+		if v.awaitsRequests() {
+			return nil
+		}
 		if v.sideBySide {
 			return v.nextSideBySide()
 		}
@@ -105,6 +108,9 @@ func (v *survey) withState(s warrenv1.RolloutState, why *warrenv1.Reason) *warre
 // setState changes the state of a rollout. `why` is the reason for the new state, and may be nil.
 func (v *survey) setState(r *warrenv1.Rollout, s warrenv1.RolloutState, why *warrenv1.Reason) {
 	r.State, r.Since, r.Message, r.Reason = s, timestamppb.New(v.now), reason.Text(why), why
+	if s == complete {
+		r.Message = v.requestSummary()
+	}
 	if at := v.lastGood; at.After(r.GetAdvancedAt().AsTime()) && !at.After(v.now) {
 		r.AdvancedAt = timestamppb.New(at)
 	}

@@ -63,7 +63,7 @@ func (d *decision) atLimit(c candidate) bool {
 		}
 		// Until the revision's image digest is known, only one task starts, to find out the digest.
 		blind := d.started > 0 && !d.images.digestKnown(d.service.GetRevision())
-		return busy >= limit || blind || d.active && !d.firstBatchGood() && d.started >= limit
+		return busy >= limit || blind || d.awaitsRequests() || d.active && !d.firstBatchGood() && d.started >= limit
 	case d.policy.StopFirst:
 		return d.updating+d.notServing+d.moving >= d.policy.MaxUnavailable
 	case c.trigger == drained:

@@ -67,6 +67,9 @@ func (d *decision) processUpdated(p *slotState, updated *warrenv1.Task) {
 // batch of a rollout, the old tasks stay until the new tasks are good. So a release that crashes
 // soon after its start does no harm.
 func (d *decision) mayReplace(p *slotState, updated *warrenv1.Task) bool {
+	if len(p.outdated) > 0 && d.awaitsRequests() {
+		return false
+	}
 	if len(p.outdated) > 0 && underway(d.service) && (!d.active || !d.firstBatchGood() || p.failed) {
 		return d.evaluator.good(updated, d.now)
 	}

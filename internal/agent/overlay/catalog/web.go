@@ -85,6 +85,7 @@ func (c *Catalog) wakeWeb() {
 // webService returns a service with the tasks that receive its requests.
 func (c *Catalog) webService(s *service) *warrenv1.WebService {
 	web := &warrenv1.WebService{ServiceId: s.id, ServiceName: s.endpoint.GetServiceName(), Routes: s.endpoint.GetRoutes()}
+	web.Compared = s.endpoint.GetCompared()
 	for _, part := range c.shares(s) {
 		if len(part.tasks) == 0 {
 			continue
@@ -102,6 +103,7 @@ func (c *Catalog) webService(s *service) *warrenv1.WebService {
 func (t *task) web() *warrenv1.WebTask {
 	closed := t.closedPorts()
 	web := &warrenv1.WebTask{TaskId: t.id, Address: t.addr.String(), DefaultPort: t.defaultPort(), Local: t.local != nil, Ports: t.webPorts(closed)}
+	web.Revision = t.revision()
 	for _, p := range t.routePorts() {
 		if slices.Contains(closed, Port{warrenv1.Protocol_PROTOCOL_TCP, p}) {
 			web.ClosedPorts = append(web.ClosedPorts, p)
