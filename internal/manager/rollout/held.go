@@ -49,7 +49,7 @@ func (d *decision) processHeld(p *slotState) bool {
 	case len(others) == 0:
 		d.release(p, held)
 		d.countWaiting(p)
-	case len(others) > 1 || !d.replaces(held, others[0]):
+	case len(others) > 1 || !d.replaces(p, held, others[0]):
 		d.discard(held)
 		d.notServing++ // the next decision counts the slot
 	default:
@@ -63,10 +63,12 @@ func (d *decision) processHeld(p *slotState) bool {
 }
 
 // replaces reports whether a held task is still the right replacement for the old task of its slot.
-func (d *decision) replaces(held, old *warrenv1.Task) bool {
+func (d *decision) replaces(p *slotState, held, old *warrenv1.Task) bool {
 	switch why := d.due(old); {
 	case !d.policy.StopFirst || d.sideBySide || !d.mayHold() || d.moveTrigger(held) != notDue:
 		return false
+	case why != overdue && !d.canSpare(p, why):
+		return false // the slot must not keep its turn, which the repair of a broken slot may need
 	case d.nodeDown(held) && held.GetNodeId() != old.GetNodeId():
 		return false
 	case why > outdated:
@@ -82,13 +84,7 @@ func (d *decision) mayStopFor(p *slotState, held, old *warrenv1.Task) bool {
 	// An operator who drains a node needs it empty, even if a task fits nowhere else.
 	fitsNowhere := slot.Unassigned(held) && held.GetStatus().GetReason() != nil
 	prepared := held.GetStatus().GetPrepared() && !slot.Silent(d.snapshot.Node(held.GetNodeId()))
-	switch {
-	case why == overdue:
-		return true
-	case p.closed || !d.canSpare(p, why):
-		return false
-	}
-	return prepared || why == drained && fitsNowhere
+	return why == overdue || !p.closed && (prepared || why == drained && fitsNowhere)
 }
 
 // release lets a held task start when the tasks that it replaces have ended.

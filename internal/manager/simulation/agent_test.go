@@ -86,7 +86,8 @@ type local struct {
 	running bool          // the task's program is running
 	stop    chan struct{} // closed to stop the task
 	stopped bool
-	killed  chan bool // makes the program crash; the value true means that it is not restarted
+	held    chan struct{} // closed and set to nil when the task may start
+	killed  chan bool     // makes the program crash; the value true means that it is not restarted
 }
 
 func newAgent(id string, facts *warrenv1.NodeFacts, client warrenv1connect.SessionServiceClient, random *rand.Rand) *agent {
@@ -369,6 +370,13 @@ func (a *agent) take(m *warrenv1.Assignment) {
 			stop:    make(chan struct{}), killed: make(chan bool, 1),
 		}
 		a.tasks[id] = t
+		if m.GetTask().GetHeld() {
+			t.held = make(chan struct{})
+		}
+	}
+	if t.held != nil && !m.GetTask().GetHeld() {
+		close(t.held)
+		t.held = nil
 	}
 	t.pin, t.volumes = m.GetImageDigest(), m.GetVolumes()
 	t.remove = m.GetTask().GetDesired() == warrenv1.DesiredState_DESIRED_STATE_REMOVE
@@ -469,7 +477,7 @@ func (a *agent) look(machine context.Context, t *local) {
 			end(warrenv1.TaskState_TASK_STATE_REJECTED)
 			return
 		}
-		if enter(warrenv1.TaskState_TASK_STATE_STARTING, time.Millisecond, 100*time.Millisecond) {
+		if a.awaitRelease(machine, t) || enter(warrenv1.TaskState_TASK_STATE_STARTING, time.Millisecond, 100*time.Millisecond) {
 			stopping(10 * time.Millisecond)
 			return
 		}
@@ -493,6 +501,29 @@ func (a *agent) look(machine context.Context, t *local) {
 			return
 		}
 	}
+}
+
+// awaitRelease reports that a held task is prepared, and waits until it may start. It reports whether
+// the task must stop instead.
+func (a *agent) awaitRelease(machine context.Context, t *local) (stop bool) {
+	a.mu.Lock()
+	held := t.held
+	if held != nil && machine.Err() == nil {
+		t.status = proto.CloneOf(t.status)
+		t.status.Prepared, t.status.ImageDigest = true, a.digest(t)
+		a.report(t)
+	}
+	a.mu.Unlock()
+	if held == nil {
+		return false
+	}
+	select {
+	case <-held:
+		return false
+	case <-t.stop:
+	case <-machine.Done():
+	}
+	return true
 }
 
 // program simulates one attempt of a task, and returns when the attempt has ended. The result
@@ -557,7 +588,7 @@ func (a *agent) become(t *local, s warrenv1.TaskState) {
 	t.status = proto.CloneOf(t.status)
 	t.status.State, t.status.Since, t.status.Message = s, now, ""
 	t.status.Serving = s == warrenv1.TaskState_TASK_STATE_RUNNING
-	t.status.Health = nil
+	t.status.Health, t.status.Prepared = nil, false
 	if s == warrenv1.TaskState_TASK_STATE_STARTING {
 		for _, v := range t.volumes {
 			a.created = a.created || a.volumes[v.GetMeta().GetId()] == nil

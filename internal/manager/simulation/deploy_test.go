@@ -226,6 +226,31 @@ func TestStopFirstRepairsUnhealthyMemberFirst(t *testing.T) {
 	})
 }
 
+func TestDrainDoesNotDelayRepairOfBrokenMember(t *testing.T) {
+	withCluster(t, 4, func(t *testing.T, w *world) {
+		w.add(members(3))
+		w.expect("the start", w.whole)
+		drained, _ := w.agentOf("db", 1)
+		for _, a := range w.agents {
+			if len(a.running()) == 0 {
+				a.silence(2 * time.Second) // the replacement is prepared only after the next step
+			}
+		}
+		w.edit(drained.id, func(n *warrenv1.Node) { n.Spec.Availability = warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN })
+		time.Sleep(100 * time.Millisecond)
+		a, sick := w.agentOf("db", 2)
+		a.mu.Lock()
+		a.ail(a.tasks[sick], forever, false)
+		a.mu.Unlock()
+		time.Sleep(time.Minute)
+		if s := w.store.Snapshot(); len(serving(s, "db")) != 2 {
+			t.Errorf("the drain has stopped a second member:\n%s", account(s, s.Service("db")))
+		}
+		w.change("db", image(goodImage+":1"))
+		w.expect("the repair and the drain", w.whole)
+	})
+}
+
 // shop starts a database, a migration and a web service, each of which depends on the one before. It
 // returns the number of tasks that each revision of the migration has had. The migration is a job if
 // `job` is set.

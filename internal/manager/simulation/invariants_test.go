@@ -345,6 +345,8 @@ func checkStep(before, after *warrenv1.Task) error {
 		return fmt.Errorf("had ended as %v and became %v", b.GetState(), a.GetState())
 	case after.GetDesired() < before.GetDesired():
 		return fmt.Errorf("was wanted %v and is now wanted %v", before.GetDesired(), after.GetDesired())
+	case after.GetHeld() && (!before.GetHeld() || slot.Running(after)):
+		return fmt.Errorf("is held, although it was released or runs")
 	case before.GetNodeId() != "" && after.GetNodeId() != before.GetNodeId():
 		return fmt.Errorf("was moved from %s to %s", before.GetNodeId(), after.GetNodeId())
 	}
@@ -369,7 +371,7 @@ func checkSlot(s state.Snapshot, t *warrenv1.Task) error {
 	}
 	placed := 0
 	for _, t := range append(of.Live, of.Ending...) {
-		if !slot.Unassigned(t) {
+		if !slot.Unassigned(t) && !t.GetHeld() {
 			placed++
 		}
 	}
@@ -385,7 +387,7 @@ func checkCapacity(s state.Snapshot, nodeID string) error {
 	var cpus, memory int64
 	ports := map[string]string{}
 	for t := range s.TasksByNode(nodeID) {
-		if slot.Unassigned(t) || lifecycle.Ended(t.GetStatus().GetState()) {
+		if slot.Unassigned(t) || t.GetHeld() || lifecycle.Ended(t.GetStatus().GetState()) {
 			continue
 		}
 		revision := s.Revision(t.GetServiceId(), t.GetRevision())

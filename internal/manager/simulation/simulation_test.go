@@ -153,6 +153,9 @@ func newWorld(t *testing.T, seed uint64, size scale) *world {
 		if i%3 != 2 { // the others are of the first releases
 			facts.Features = append(facts.Features, warrenv1.AgentFeature_AGENT_FEATURE_REPORTS_DELETION)
 		}
+		if i > 0 || seed%4 != 0 { // one older agent is enough to prevent held tasks
+			facts.Features = append(facts.Features, warrenv1.AgentFeature_AGENT_FEATURE_HELD_TASKS)
+		}
 		facts.AgentVersion = newest.Version
 		facts.EngineLabels = map[string]string{"zone": string(rune('a' + i%3))}
 		a := newAgent(id, facts, client, rand.New(rand.NewPCG(seed, uint64(10+i))))
