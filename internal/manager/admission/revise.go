@@ -24,12 +24,16 @@ type Image struct {
 
 // Revise sets the current revision of a service whose template has changed. If a revision with the
 // same template is still stored, that revision becomes the current one again, and its running tasks
-// can stay. Otherwise Revise creates a new revision.
+// can stay. Otherwise Revise creates a new revision. The overrides of the earlier rollout end.
 func Revise(s state.Snapshot, t *state.Transaction, before, after *warrenv1.Service, image Image) {
 	last := max(before.GetLastRevision(), before.GetRevision())
 	after.Revision = last + 1
+	if after.GetOrders().GetOverrides() != nil {
+		after.Orders = proto.CloneOf(after.GetOrders())
+		after.Orders.Overrides = nil
+	}
 	if specs.IsJob(before.GetSpec()) { // each run has a revision of its own
-		after.LastRevision = after.GetRevision()
+		after.LastRevision, after.SucceededRevisions = after.GetRevision(), succeededRuns(s, before)
 		t.Create(NewRevision(s, after, image))
 		return
 	}
@@ -49,6 +53,17 @@ func Revise(s state.Snapshot, t *state.Transaction, before, after *warrenv1.Serv
 	if after.GetRevision() > last {
 		t.Create(NewRevision(s, after, image))
 	}
+}
+
+// succeededRuns returns the stored revisions of a job whose runs have completed, including the current one.
+func succeededRuns(s state.Snapshot, job *warrenv1.Service) []uint64 {
+	runs := slices.DeleteFunc(slices.Clone(job.GetSucceededRevisions()), func(number uint64) bool {
+		return s.Revision(job.GetMeta().GetId(), number) == nil
+	})
+	if run := job.GetJob(); run.GetState() == warrenv1.JobState_JOB_STATE_COMPLETE && !slices.Contains(runs, run.GetRevision()) {
+		runs = append(runs, run.GetRevision())
+	}
+	return runs
 }
 
 // reuseRevision makes a stored revision the current one again. If the revision is deleted before

@@ -22,6 +22,7 @@ var declaration = loop.Declaration{
 			"image_updates", "written_at",
 			// Users write these fields, too. The loop writes them when it installs a newer image.
 			"spec.task", "revision", "previous_revision", "last_revision", "revision_ports", "written_by", "reverted", "trace", "template_kept",
+			"orders", "succeeded_revisions",
 		}},
 		{Table: statev1.Table_TABLE_REVISION, Create: true, Update: []string{"failure", "outcome", "image_platforms", "chosen_image"}},
 	},

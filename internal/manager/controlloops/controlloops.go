@@ -10,6 +10,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/alerts"
 	"github.com/cuemby/warren/internal/manager/autoupdate"
 	"github.com/cuemby/warren/internal/manager/dependencies"
+	"github.com/cuemby/warren/internal/manager/deploys"
 	"github.com/cuemby/warren/internal/manager/format"
 	"github.com/cuemby/warren/internal/manager/jobs"
 	"github.com/cuemby/warren/internal/manager/liveness"
@@ -49,6 +50,7 @@ func New(d Dependencies) []loop.Loop {
 		liveness.New(d.LeadingSince),
 		retention.New(),
 		stacks.New(),
+		deploys.New(),
 		schedules.New(d.NewID),
 		alerts.New(),
 		rotation.New(),

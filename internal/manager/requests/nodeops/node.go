@@ -17,6 +17,7 @@ import (
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/netconfig"
+	"github.com/cuemby/warren/internal/manager/planning"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
@@ -152,7 +153,11 @@ func update(s state.Snapshot, t *state.Transaction, call requests.Call, req *war
 			node = after
 		})
 	}
-	return &warrenv1.UpdateNodeResponse{Node: node}, nil
+	res := &warrenv1.UpdateNodeResponse{Node: node}
+	if spec.GetAvailability() == warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN {
+		res.Warnings = planning.DrainWarnings(s, node)
+	}
+	return res, nil
 }
 
 // checkNode checks the new spec of a node against the rules that cannot be written in the .proto

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/manager/refusal"
@@ -62,6 +63,16 @@ func stopJob(s state.Snapshot, t *state.Transaction, call requests.Call, req *wa
 		})
 	}
 	return &warrenv1.StopJobResponse{Service: stopped}, nil
+}
+
+// skippedRun returns the record of a job's current run if the same template has succeeded before.
+func skippedRun(job *warrenv1.Service) *warrenv1.JobRun {
+	now := timestamppb.Now()
+	return &warrenv1.JobRun{
+		Revision: job.GetRevision(), State: warrenv1.JobState_JOB_STATE_COMPLETE, StartedAt: now, EndedAt: now,
+		Completed: job.GetSpec().GetReplicatedJob().GetReplicas(),
+		Message:   "did not run again for the rollback, because it has succeeded before",
+	}
 }
 
 // refuseJob returns an error if a service is a job. `what` is the thing that jobs do not have, such

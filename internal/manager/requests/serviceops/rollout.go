@@ -137,7 +137,11 @@ func (h *Handler) PauseRollout(ctx context.Context, req *warrenv1.PauseRolloutRe
 func (h *Handler) ResumeRollout(ctx context.Context, req *warrenv1.ResumeRolloutRequest) (*warrenv1.ResumeRolloutResponse, error) {
 	service, err := h.order(ctx, req.GetRef(), func(service *warrenv1.Service, orders *warrenv1.RolloutOrders) error {
 		stopped := service.GetRollout().GetState() == warrenv1.RolloutState_ROLLOUT_STATE_PAUSED
-		if !orders.GetPaused() && !stopped {
+		overridden := proto.CloneOf(service)
+		if Override(overridden, req.GetOverrides(), "") {
+			orders.Overrides = overridden.GetOrders().GetOverrides()
+		}
+		if waits := mayWait(service) && proto.Size(req.GetOverrides()) > 0; !orders.GetPaused() && !stopped && !waits {
 			return refusal.NotPossible("service %s has no paused rollout: %s", service.GetSpec().GetName(), describeRollout(service))
 		}
 		orders.Paused = false
@@ -197,7 +201,7 @@ func (h *Handler) order(ctx context.Context, ref string, give func(*warrenv1.Ser
 		}
 		ordered = service
 		if orders.GetPaused() == service.GetOrders().GetPaused() && orders.GetResumes() == service.GetOrders().GetResumes() &&
-			orders.GetPromotes() == service.GetOrders().GetPromotes() {
+			orders.GetPromotes() == service.GetOrders().GetPromotes() && proto.Equal(orders.GetOverrides(), service.GetOrders().GetOverrides()) {
 			return nil
 		}
 		orders.By = caller.From(ctx).Name

@@ -115,6 +115,7 @@ func (h *Handler) UpdateService(ctx context.Context, req *warrenv1.UpdateService
 	var before *warrenv1.ServiceSpec
 	to := Edit{
 		Ref: req.GetRef(), read: req.GetVersion(), By: caller.From(ctx).Name, Trace: traceparent.From(ctx), recordSame: req.GetRecordUnchanged(),
+		Overrides: req.GetOverrides(),
 		Change: func(service *warrenv1.Service) (*warrenv1.ServiceSpec, error) {
 			before = service.GetSpec()
 			if err := CheckService(before, spec); err != nil {
@@ -154,7 +155,8 @@ func (h *Handler) plan(ctx context.Context, to Edit) (*warrenv1.UpdateServiceRes
 	plan := planning.Of(supposed, edited.GetMeta().GetId(), now)
 	plan.Version = s.Service(edited.GetMeta().GetId()).GetMeta().GetVersion()
 	return &warrenv1.UpdateServiceResponse{
-		Service: supposed.Service(edited.GetMeta().GetId()), Warnings: Warnings(s, edited.GetSpec()), Plan: plan,
+		Service: supposed.Service(edited.GetMeta().GetId()), Plan: plan,
+		Warnings: append(Warnings(s, edited.GetSpec()), planning.Waits(supposed, edited.GetMeta().GetId())...),
 	}, nil
 }
 
@@ -189,6 +191,12 @@ type Edit struct {
 	Resume bool
 	// Reverts is set for a rollback, which uses the policy for rollbacks.
 	Reverts bool
+	// Overrides are what the rollout does not wait for.
+	Overrides *warrenv1.RolloutOverrides
+	// Retry is set if the edit resumes a rollout that a failure has paused.
+	Retry bool
+	// Succeeded is set if the new template has succeeded before. A job then does not run.
+	Succeeded bool
 	// recordSame is set if the service must show that it was updated, even if its spec stays the same:
 	// see Service.template_kept.
 	recordSame bool
@@ -208,7 +216,7 @@ func (h *Handler) edit(ctx context.Context, to Edit) (*warrenv1.Service, state.S
 }
 
 // Build adds the change to t and returns the new service. If the edit changes nothing, Build adds
-// nothing, or only a record of the update: see recordSame.
+// nothing, or only the overrides and a record of the update: see recordSame.
 func (e Edit) Build(s state.Snapshot, t *state.Transaction) (*warrenv1.Service, error) {
 	service, err := Changeable(s, e.Ref)
 	if err != nil {
@@ -232,7 +240,7 @@ func (e Edit) Build(s state.Snapshot, t *state.Transaction) (*warrenv1.Service, 
 }
 
 // Replace gives a service the spec that Admit has returned, adds this change to t, and
-// returns the changed service. If the spec is the same as before, it returns the unchanged service.
+// returns the changed service. If nothing changes, it returns the same service.
 // `platforms` lists the platforms for which the new image exists, if they are known.
 func (e Edit) Replace(s state.Snapshot, t *state.Transaction, service *warrenv1.Service, spec *warrenv1.ServiceSpec, platforms []string) *warrenv1.Service {
 	current, revised := s.Revision(service.GetMeta().GetId(), service.GetRevision()), !proto.Equal(service.GetSpec().GetTask(), spec.GetTask())
@@ -249,9 +257,10 @@ func (e Edit) Replace(s state.Snapshot, t *state.Transaction, service *warrenv1.
 	}
 	edited := service
 	if proto.Equal(service.GetSpec(), spec) {
-		if e.recordSame && !service.GetTemplateKept() {
+		if e.recordSame && !service.GetTemplateKept() || e.applyOrders(proto.CloneOf(service)) {
 			state.Update(t, service, func(after *warrenv1.Service) {
-				after.TemplateKept = true
+				e.applyOrders(after)
+				after.TemplateKept = after.GetTemplateKept() || e.recordSame
 				after.WrittenAt = cmp.Or(service.GetWrittenAt(), service.GetMeta().GetVersion())
 				edited = after
 			})
@@ -265,7 +274,11 @@ func (e Edit) Replace(s state.Snapshot, t *state.Transaction, service *warrenv1.
 			image.RightsOf = requests.RightsAfter(s, requests.AuthorOf(current), service.GetSpec(), spec, e.By)
 			admission.Revise(s, t, service, after, image)
 			after.Reverted = e.Reverts
+			if e.Succeeded && specs.IsJob(spec) {
+				after.Job = skippedRun(after)
+			}
 		}
+		e.applyOrders(after)
 		if e.Resume && after.GetOrders().GetPaused() {
 			after.Orders = proto.CloneOf(after.GetOrders())
 			after.Orders.Paused, after.Orders.By = false, e.By

@@ -36,6 +36,8 @@ type deployment struct {
 	part bool
 	// versions are the versions of services that the caller has read, by name.
 	versions map[string]uint64
+	// overrides are what the rollouts of the deploy do not wait for.
+	overrides *warrenv1.RolloutOverrides
 	// rollbackOf is the number of the deploy that a rollback restores, or 0.
 	rollbackOf uint64
 	// restored is the time of the deploy that a rollback restores, or the zero time.
@@ -86,7 +88,10 @@ func (h *Handler) DeployStack(ctx context.Context, req *warrenv1.DeployStackRequ
 	if err != nil {
 		return nil, err
 	}
-	d := &deployment{stack: req.GetName(), spec: req.GetSpec(), values: values, prune: req.GetPrune(), part: req.GetPart(), versions: req.GetVersions()}
+	d := &deployment{
+		stack: req.GetName(), spec: req.GetSpec(), values: values, prune: req.GetPrune(), part: req.GetPart(),
+		versions: req.GetVersions(), overrides: req.GetOverrides(),
+	}
 	plan, err := h.deploy(ctx, d, req.GetDryRun(), req.GetAllowWaiting())
 	if err != nil {
 		return nil, err
@@ -222,7 +227,10 @@ func (h *Handler) deploy(ctx context.Context, d *deployment, dryRun, allowWaitin
 	if err := requests.CheckRights(ctx, s, plan.transaction); err != nil {
 		return nil, err
 	}
-	if dryRun || plan.transaction.Len() == 0 || len(plan.missingValues()) > 0 {
+	if dryRun {
+		return plan, plan.warnOfWaits()
+	}
+	if plan.transaction.Len() == 0 || len(plan.missingValues()) > 0 {
 		return plan, nil
 	}
 	for _, v := range plan.unstored {

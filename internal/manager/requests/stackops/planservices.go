@@ -30,6 +30,8 @@ type plannedService struct {
 	id     string
 	valid  bool
 	change *warrenv1.StackChange
+	// revision is the current revision after the deploy.
+	revision uint64
 }
 
 // inFiles replaces the remedy of an error about a port or route that is taken. It returns one for
@@ -143,6 +145,7 @@ func (p *stackPlan) planService(ctx context.Context, service *plannedService) er
 			return p.refuseError(service.path, err)
 		}
 	}
+	spec, succeeded := p.planMigration(service.before, spec)
 	p.touch(touched)
 	if err := p.claim(service, spec); err != nil {
 		return err
@@ -152,11 +155,18 @@ func (p *stackPlan) planService(ctx context.Context, service *plannedService) er
 	if service.before == nil {
 		action = warrenv1.StackAction_STACK_ACTION_CREATE
 		created := admission.NewService(service.id, spec, by, trace)
+		serviceops.Override(created, p.overrides, by)
+		service.revision = created.GetRevision()
 		p.transaction.Create(created)
 		p.transaction.Create(admission.NewRevision(p.before, created, admission.Image{Platforms: platforms}))
 	} else {
-		to := serviceops.Edit{By: by, Trace: trace, Reverts: p.rollbackOf != 0, Resume: p.rollbackOf != 0 && requests.Unfinished(service.before)}
-		if to.Replace(p.before, p.transaction, service.before, spec, platforms) != service.before {
+		reverts := p.rollbackOf != 0
+		to := serviceops.Edit{
+			By: by, Trace: trace, Reverts: reverts, Resume: reverts && requests.Unfinished(service.before),
+			Overrides: p.overrides, Retry: !reverts && pausedByDependency(service.before), Succeeded: succeeded,
+		}
+		edited := to.Replace(p.before, p.transaction, service.before, spec, platforms)
+		if service.revision = edited.GetRevision(); edited != service.before {
 			action = warrenv1.StackAction_STACK_ACTION_UPDATE
 		}
 	}

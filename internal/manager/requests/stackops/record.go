@@ -35,8 +35,12 @@ func (p *stackPlan) record(ctx context.Context) {
 		return cmp.Or(cmp.Compare(a.GetSpec().GetKind(), b.GetSpec().GetKind()), cmp.Compare(a.GetSpec().GetName(), b.GetSpec().GetName()))
 	})
 	same := current != nil && sameContent(current.GetSpec(), p.content)
-	if continues && !same {
-		state.Update(p.transaction, current, func(after *warrenv1.StackDeploy) { after.Spec = p.content })
+	if continues && !same || same && p.transaction.Len() > 0 {
+		state.Update(p.transaction, current, func(after *warrenv1.StackDeploy) {
+			if p.repeat(after); !same {
+				after.Spec = p.content
+			}
+		})
 	}
 	if continues || same {
 		if p.transaction.Len() > 0 {
@@ -47,10 +51,13 @@ func (p *stackPlan) record(ctx context.Context) {
 		}
 		return
 	}
+	if p.rollbackOf != 0 {
+		p.abandon(current)
+	}
 	number := p.stack.GetDeploy() + 1
 	p.transaction.Create(&warrenv1.StackDeploy{
 		Meta: &warrenv1.Meta{Id: state.StackDeployID(name, number)}, Stack: name, Number: number,
-		Spec: p.content, By: caller.From(ctx).Name, RollbackOf: p.rollbackOf, InParts: p.part,
+		Spec: p.content, By: caller.From(ctx).Name, RollbackOf: p.rollbackOf, InParts: p.part, Pending: p.revisions(),
 	})
 	if p.stack == nil {
 		p.stack = &warrenv1.Stack{Meta: &warrenv1.Meta{Id: name}, Deploy: number}
@@ -113,9 +120,27 @@ func (p *stackPlan) findReplacedTasks() error {
 		if c.GetKind() != warrenv1.StackObjectKind_STACK_OBJECT_KIND_SERVICE || before == nil || c.GetAction() == warrenv1.StackAction_STACK_ACTION_REMOVE {
 			continue
 		}
-		spec := after.Service(before.GetMeta().GetId()).GetSpec()
+		service := after.Service(before.GetMeta().GetId())
+		spec := service.GetSpec()
 		if c.After = spec; !proto.Equal(before.GetSpec().GetTask(), spec.GetTask()) || !proto.Equal(before.GetSpec().GetPlacement(), spec.GetPlacement()) {
 			c.ReplacesTasks = planning.ReplacesTasks(after, before.GetMeta().GetId(), time.Now())
+		}
+		if service.GetRevision() != before.GetRevision() && p.isMigration(c.GetName()) { // its tasks have usually ended
+			c.ReplacesTasks = !slices.Contains(service.GetSucceededRevisions(), service.GetRevision()) && !specs.JobEnded(service)
+		}
+	}
+	return nil
+}
+
+// warnOfWaits adds a warning for each rollout of the deploy that would wait.
+func (p *stackPlan) warnOfWaits() error {
+	after, _, err := p.before.DryRun(p.transaction)
+	if err != nil {
+		return fmt.Errorf("plan stack %s: %w", p.deployment.stack, err)
+	}
+	for _, service := range p.services {
+		for _, wait := range planning.Waits(after, service.id) {
+			p.warnings = append(p.warnings, service.spec.GetName()+": "+wait)
 		}
 	}
 	return nil
