@@ -35,8 +35,39 @@ func (w *recorder) rollout(add func(action, format string, args ...any), before,
 	if r != nil {
 		w.userOrders(add, was, r, s.GetOrders().GetBy())
 		w.stage(add, was, r, s.GetOrders())
+		waits(add, was, r)
 	}
+	w.overrides(add, before, s)
 	w.nextPause(add, before, s)
+}
+
+// waits adds an event if a rollout has begun to wait for another service, or for unavailable tasks.
+func waits(add func(action, format string, args ...any), was, r *warrenv1.Rollout) {
+	why, earlier := r.GetReason(), was.GetReason()
+	if why.GetCode() == earlier.GetCode() && why.GetRollout().GetDependency().GetService() == earlier.GetRollout().GetDependency().GetService() {
+		return
+	}
+	switch why.GetCode() {
+	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE, warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE:
+		// The action rollout-waiting means that a user must promote the rollout.
+		add("rollout-delayed", "delays its rollout to revision %d: it %s", r.GetTo(), reason.Text(why))
+	}
+}
+
+// overrides adds an event for each wait that a user has turned off for the current revision.
+func (w *recorder) overrides(add func(action, format string, args ...any), before, s *warrenv1.Service) {
+	was, now := before.GetOrders().GetOverrides(), s.GetOrders().GetOverrides()
+	if before.GetRevision() != s.GetRevision() && !s.GetReverted() {
+		was = nil
+	}
+	w.by = s.GetOrders().GetBy()
+	if now.GetDependencies() && !was.GetDependencies() {
+		add("rollout-overridden", "does not wait for its dependencies with revision %d", s.GetRevision())
+	}
+	if now.GetUnavailable() && !was.GetUnavailable() {
+		add("rollout-overridden", "does not wait for unavailable tasks with revision %d", s.GetRevision())
+	}
+	w.by = ""
 }
 
 // userOrders adds events if a user has resumed or promoted the rollout. The argument `by` is the

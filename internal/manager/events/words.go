@@ -47,6 +47,7 @@ var kinds = []func(*recorder, state.Change) bool{
 	eventsOf((*recorder).secret),
 	eventsOf((*recorder).volumeCopy),
 	eventsOf((*recorder).stack),
+	eventsOf((*recorder).deploy),
 	eventsOf((*recorder).schedule),
 	eventsOf((*recorder).manager),
 	eventsOf((*recorder).authority),
@@ -273,6 +274,17 @@ func (w *recorder) stack(before, s *warrenv1.Stack, removed bool) {
 		add("rolled-back", "rolled back to deploy %d", deploy.GetRollbackOf())
 	default:
 		add("updated", "updated by deploy %d", s.GetDeploy())
+	}
+}
+
+// deploy adds an event for each service with which a deploy of a stack has failed.
+func (w *recorder) deploy(before, d *warrenv1.StackDeploy, removed bool) {
+	if removed {
+		return
+	}
+	add := w.about(warrenv1.EventObject_EVENT_OBJECT_STACK, "stack", d.GetStack(), d.GetStack())
+	for _, f := range d.GetFailures()[min(len(before.GetFailures()), len(d.GetFailures())):] {
+		add("failed", "failed with deploy %d: %s: %s", d.GetNumber(), f.GetService(), f.GetMessage())
 	}
 }
 

@@ -119,9 +119,12 @@ func (all causes) listFor(service *warrenv1.Service) []*warrenv1.Cause {
 	if service.GetSpec().GetLabels()[specs.StackLabel] == "" {
 		return listed
 	}
-	const update, force = "`warrenctl service update ", " --force`" // --force changes nothing that a file contains
 	for _, c := range listed {
-		if strings.Count(c.GetRemedy(), update) > strings.Count(c.GetRemedy(), force) {
+		updates := strings.Count(c.GetRemedy(), "`warrenctl service update ")
+		for _, flag := range []string{" --force`", " --no-deps`", " --ignore-unavailable`"} { // they change nothing that a file contains
+			updates -= strings.Count(c.GetRemedy(), flag)
+		}
+		if updates > 0 {
 			c.Remedy += "; then also change the Compose file, or the next deploy of the stack undoes it"
 		}
 	}

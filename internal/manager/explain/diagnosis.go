@@ -144,6 +144,9 @@ func (s sources) startingCause(t *warrenv1.Task) cause {
 		c.remedy = fmt.Sprintf("create another secret for the service, and use it instead: `warrenctl service update %s --secret-rm %s --secret-add NAME`", t.GetServiceName(), secret)
 		return c
 	}
+	if t.GetHeld() {
+		return s.heldCause(t)
+	}
 	c.rank, c.key = inProgress, status.GetState().String()
 	c.message = "is " + word(status.GetState().String(), "TASK_STATE_") + reasonSuffix(status.GetMessage())
 	return c
@@ -238,7 +241,25 @@ func (s sources) exitedCause(t *warrenv1.Task) cause {
 		c.rank, code = outOfMemory, warrenv1.ReasonCode_REASON_CODE_OUT_OF_MEMORY
 	}
 	c.remedy = s.remedy(t, &warrenv1.Reason{Code: code})
+	if why := failedHook(t); why != nil && !status.GetExit().GetOomKilled() {
+		c.remedy = s.remedy(t, why)
+	}
 	return c
+}
+
+// failedHook returns the reason if a task's last attempt has ended because a step of pre_start or a command
+// of post_start has failed, or else nil.
+func failedHook(t *warrenv1.Task) *warrenv1.Reason {
+	why := reason.Of(t.GetStatus())
+	for _, i := range t.GetStatus().GetIncidents() {
+		if i.GetKind() == warrenv1.IncidentKind_INCIDENT_KIND_EXIT && slot.Running(t) {
+			why = i.GetReason()
+		}
+	}
+	if why.GetCode() != warrenv1.ReasonCode_REASON_CODE_HOOK_FAILED {
+		return nil
+	}
+	return why
 }
 
 func (s sources) unhealthy(t *warrenv1.Task, why *warrenv1.Reason, message string) cause {

@@ -508,11 +508,11 @@ func TestExplainListsEasiestPlacementRemedyFirst(t *testing.T) {
 	}
 }
 
-// A task on a node that is down counts as running, but receives no connections.
+// A task on a node that is down does not count as running.
 func TestExplainServiceCountsUnhealthyTasks(t *testing.T) {
 	s := snapshot(t, web(4), node("n1", is(warrenv1.NodeState_NODE_STATE_DOWN)), node("n2"),
 		task(1, statetest.NotServing), task(2, on("n2"), unhealthy), task(3, on("n2")), task(4, on("n2")))
-	if got := explain.Service(s, s.Service("web"), nil, now).GetActual(); got != "4 running, 1 unhealthy, 1 taking no connections" {
+	if got := explain.Service(s, s.Service("web"), nil, now).GetActual(); got != "3 running, 1 unhealthy" {
 		t.Error(got)
 	}
 }

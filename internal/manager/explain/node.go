@@ -119,6 +119,10 @@ func (s sources) drainCauses(all *causes, n *warrenv1.Node) {
 			continue
 		}
 		in := slot.At(s.Snapshot, t.GetServiceId(), slot.KeyOf(t))
+		if c, waits := s.drainWait(t); waits {
+			all.add(c)
+			continue
+		}
 		switch next := successor(&in, t); {
 		case next == nil && s.addFailedMove(all, s.Service(t.GetServiceId()), &in):
 		case next == nil:
@@ -126,6 +130,9 @@ func (s sources) drainCauses(all *causes, n *warrenv1.Node) {
 			all.add(about)
 		case !slot.Unassigned(next) || !s.addStuckTask(all, in.Live, next):
 			about.key, about.message = "starting", "its replacement is starting"
+			if next.GetHeld() {
+				about.key, about.message = "held", "runs until its replacement is prepared"
+			}
 			all.add(about)
 		}
 	}

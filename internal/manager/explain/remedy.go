@@ -29,6 +29,7 @@ var remedies = map[warrenv1.ReasonCode]string{
 	warrenv1.ReasonCode_REASON_CODE_NOT_LISTENING:          "let the program listen on this port on all addresses (0.0.0.0), or correct the target port{exposed}: `warrenctl service update {service} --publish`",
 	warrenv1.ReasonCode_REASON_CODE_UNHEALTHY:              "read its output: `warrenctl service logs {service}`; or correct the health check: `warrenctl service update {service} {probe}`",
 	warrenv1.ReasonCode_REASON_CODE_PROGRAM_EXITED:         "read its output: `warrenctl service logs {service}`; correct the error{rollback}",
+	warrenv1.ReasonCode_REASON_CODE_HOOK_FAILED:            "read its output: `warrenctl service logs {service}`; correct the command in {hook}{rollback}",
 	warrenv1.ReasonCode_REASON_CODE_OUT_OF_MEMORY:          "raise the limit: `warrenctl service update {service} --limit-memory`; or let the program use less memory",
 }
 
@@ -63,6 +64,7 @@ func (s sources) remedy(t *warrenv1.Task, why *warrenv1.Reason) string {
 	}
 	image := spec.GetContainer().GetImage()
 	return strings.NewReplacer("{service}", t.GetServiceName(), "{image}", image, "{registry}", specs.ImageRegistry(image), "{node}", s.nodeName(t.GetNodeId()),
+		"{hook}", why.GetHook().GetList(),
 		"{probe}", probeFlag(spec.GetHealth()), "{program}", program, "{interpreter}", why.GetStart().GetInterpreter(), "{rollback}", s.orRollBack(t), "{exposed}", exposedPort(t)).Replace(text)
 }
 

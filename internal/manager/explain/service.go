@@ -48,6 +48,9 @@ func actualOf(service *warrenv1.Service, p *warrenv1.ServiceProgress) string {
 	if specs.IsJob(service.GetSpec()) && !service.GetRemoving() {
 		return actualOfJob(service, p)
 	}
+	if p.GetRunsToEnd() && p.GetConverged() {
+		return "has succeeded, and does not run again"
+	}
 	parts := []string{fmt.Sprintf("%d running", p.GetRunning())}
 	add := func(n uint32, what string) {
 		if n > 0 {
@@ -96,13 +99,14 @@ func (s sources) serviceCauses(service *warrenv1.Service, p *warrenv1.ServicePro
 	if specs.IsJob(service.GetSpec()) {
 		s.jobCauses(&all, service, slots)
 	} else {
+		succeeded := slices.Contains(service.GetSucceededRevisions(), service.GetRevision())
 		for i := range slots {
-			if slots[i].Fits(service) {
+			if slots[i].Fits(service) && !succeeded {
 				s.slotCauses(&all, service, &slots[i])
 			}
 		}
 	}
-	s.rolloutCauses(&all, service)
+	s.rolloutCauses(&all, service, p.GetRunsToEnd())
 	for i := range slots {
 		for _, t := range slots[i].Live {
 			if c, wrong := s.outputCause(t); wrong {
@@ -293,7 +297,11 @@ func (s sources) addStuckTask(all *causes, live []*warrenv1.Task, next *warrenv1
 
 // rolloutCauses adds the reason why the service's rollout does not continue, or why the service was
 // rolled back.
-func (s sources) rolloutCauses(all *causes, service *warrenv1.Service) {
+func (s sources) rolloutCauses(all *causes, service *warrenv1.Service, runsToEnd bool) {
+	if c, waits := s.waitCause(service); waits {
+		all.add(c)
+		return
+	}
 	r, name := service.GetRollout(), service.GetSpec().GetName()
 	about := cause{rank: rolloutHeld, at: r.GetSince().AsTime().UnixNano()}
 	why := reasonSuffix(reason.Text(reason.OfRollout(r)))
@@ -308,6 +316,7 @@ func (s sources) rolloutCauses(all *causes, service *warrenv1.Service) {
 	case r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_PAUSED:
 		about.message = fmt.Sprintf("the rollout to revision %d is paused%s%s", r.GetTo(), s.since(r.GetSince()), why)
 		about.remedy = fmt.Sprintf("correct the service: `warrenctl service update %s`%s; or continue anyway: `warrenctl service resume %s`", name, orRollBack, name)
+		about.remedy = cmp.Or(s.failureRemedy(service, runsToEnd), about.remedy)
 	case r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_WAITING:
 		about.message = fmt.Sprintf("the rollout to revision %d waits to be promoted%s%s", r.GetTo(), s.since(r.GetSince()), why)
 		about.remedy = fmt.Sprintf("promote it: `warrenctl service promote %s`%s", name, orRollBack)
@@ -319,7 +328,7 @@ func (s sources) rolloutCauses(all *causes, service *warrenv1.Service) {
 		}
 		about.rank = intended
 		about.message = fmt.Sprintf("the rollout to revision %d failed, and %s to revision %d: %s", r.GetFrom(), verb, r.GetTo(), failure)
-		about.remedy = fmt.Sprintf("correct what failed and update it again: `warrenctl service update %s`", name)
+		about.remedy = cmp.Or(s.failureRemedy(service, runsToEnd), fmt.Sprintf("correct what failed and update it again: `warrenctl service update %s`", name))
 		s.failuresOf(all, service, r.GetFrom())
 	case service.GetOrders().GetPaused() && s.outdated(service):
 		about.message = "the next rollout is paused" + by(service.GetOrders().GetBy())

@@ -80,7 +80,7 @@ func (s sources) taskCauses(t *warrenv1.Task) causes {
 	}
 	if lifecycle.Wanted(t) {
 		if service := s.Service(t.GetServiceId()); service != nil && service.GetRevision() != t.GetRevision() {
-			s.rolloutCauses(&all, service)
+			s.rolloutCauses(&all, service, false)
 		}
 		in := slot.At(s.Snapshot, t.GetServiceId(), slot.KeyOf(t))
 		switch next := successor(&in, t); {
