@@ -205,4 +205,7 @@ func report(s *output.Streams, err error) {
 	for _, said := range failure.Describe(err, specflags.FlagOf) {
 		fmt.Fprintf(s.Err, "%s %s\n", s.Err.Paint(output.Bad, "error:"), texts.Clean(said, false))
 	}
+	for _, line := range failure.Excerpts(err) {
+		s.Err.Printf("%s", line)
+	}
 }

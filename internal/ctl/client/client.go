@@ -61,8 +61,9 @@ type Options struct {
 	// no leader since the given time.
 	OnStale func(since time.Time)
 	// Plan, if set, makes the client change nothing: instead of each call that changes something, it
-	// requests a dry run, calls Plan with the events that the call would cause, and returns ErrPlanned.
-	Plan func([]*warrenv1.Event)
+	// requests a dry run, calls Plan with the events that the call would cause and with its warnings, and
+	// returns ErrPlanned.
+	Plan func(events []*warrenv1.Event, warnings []string)
 	// Trace is the traceparent of the trace to which the calls belong; empty if there is none.
 	Trace string
 }

@@ -16,8 +16,9 @@ import (
 var ErrPlanned = errors.New("this was a dry run")
 
 // planned returns an interceptor that replaces each call that changes something by a dry run of this
-// call. The function `show` receives the events that the call would cause.
-func planned(show func([]*warrenv1.Event)) connect.ClientInterceptor {
+// call. The function `show` receives the events that the call would cause, and the warnings in its
+// answer.
+func planned(show func([]*warrenv1.Event, []string)) connect.ClientInterceptor {
 	return func(next connect.ClientFunc) connect.ClientFunc {
 		return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
 			if method, ok := spec.Schema.(protoreflect.MethodDescriptor); !ok || !changes(method) {
@@ -43,7 +44,7 @@ func changes(method protoreflect.MethodDescriptor) bool {
 type plannedCall struct {
 	connect.ClientStream
 	procedure string
-	show      func([]*warrenv1.Event)
+	show      func([]*warrenv1.Event, []string)
 }
 
 // Send implements connect.ClientStream.
@@ -57,11 +58,18 @@ func (c *plannedCall) Send(request any) error {
 
 // Receive implements connect.ClientStream. It never succeeds, so that no command continues as if its
 // change had been made.
-func (c *plannedCall) Receive(any) error {
+func (c *plannedCall) Receive(answer any) error {
 	res := &warrenv1.DryRunResponse{}
 	if err := c.ClientStream.Receive(res); err != nil {
 		return err
 	}
-	c.show(res.GetEvents())
+	var warnings []string
+	if warned, can := answer.(interface {
+		proto.Message
+		GetWarnings() []string
+	}); can && proto.Unmarshal(res.GetResponse(), warned) == nil {
+		warnings = warned.GetWarnings()
+	}
+	c.show(res.GetEvents(), warnings)
 	return ErrPlanned
 }

@@ -237,6 +237,7 @@ func (s *Session) writeNode(ctx context.Context, ref string, within *time.Durati
 		res, err := s.Nodes.UpdateNode(ctx, req)
 		if err == nil {
 			written = res.GetNode()
+			s.warn(res.GetWarnings())
 		}
 		return err
 	})

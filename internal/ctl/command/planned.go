@@ -32,8 +32,9 @@ func isPlanned(parsed *kong.Context) bool {
 	return ok && planned.DryRun
 }
 
-// showPlan prints the events that a command would cause.
-func (s *Session) showPlan(events []*warrenv1.Event) {
+// showPlan prints the events that a command would cause, and its warnings.
+func (s *Session) showPlan(events []*warrenv1.Event, warnings []string) {
+	s.warn(warnings)
 	for _, e := range events {
 		_ = s.print(output.OneLine(cmp.Or(e.GetMessage(), view.Object(e.GetObject())+" "+e.GetObjectName()+" "+e.GetAction())))
 	}

@@ -210,6 +210,7 @@ func underWay(svc *warrenv1.Service) bool {
 // ServiceResume is the command `service resume`.
 type ServiceResume struct {
 	Planned
+	overrideFlags
 	LookOn
 	Services []string `arg:"" name:"service" complete:"service" help:"Name, id or the first characters of an id."`
 }
@@ -222,7 +223,7 @@ func (ServiceResume) Help() string {
 // Run runs the command.
 func (c *ServiceResume) Run(ctx context.Context, s *Session) error {
 	return c.order(ctx, s, c.Services, func(ref string) (*warrenv1.Service, error) {
-		res, err := s.Services.ResumeRollout(ctx, &warrenv1.ResumeRolloutRequest{Ref: ref})
+		res, err := s.Services.ResumeRollout(ctx, &warrenv1.ResumeRolloutRequest{Ref: ref, Overrides: c.overrides()})
 		if err != nil {
 			return nil, err
 		}

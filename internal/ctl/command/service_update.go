@@ -24,10 +24,11 @@ import (
 type ServiceUpdate struct {
 	specflags.Update
 	imageFlags `set:"resolve=changed"`
-	Rollback   bool    `help:"Roll back to the previous revision, like service rollback. Cannot be combined with changes."`
-	DryRun     bool    `aliases:"plan" help:"Change nothing. Show which fields would change, and what would happen to each task."`
-	AtVersion  *uint64 `help:"Fail if a user has changed the service since this version, which --dry-run prints." placeholder:"VERSION"`
-	Output     string  `short:"o" enum:"table,wide,json,yaml" default:"table" help:"Output format of --dry-run: table, wide, json or yaml." placeholder:"FORM"`
+	overrideFlags
+	Rollback  bool    `help:"Roll back to the previous revision, like service rollback. Cannot be combined with changes."`
+	DryRun    bool    `aliases:"plan" help:"Change nothing. Show which fields would change, and what would happen to each task."`
+	AtVersion *uint64 `help:"Fail if a user has changed the service since this version, which --dry-run prints." placeholder:"VERSION"`
+	Output    string  `short:"o" enum:"table,wide,json,yaml" default:"table" help:"Output format of --dry-run: table, wide, json or yaml." placeholder:"FORM"`
 	LookOn
 	Service string `arg:"" complete:"service" help:"Name, id or the first characters of an id."`
 }
@@ -75,19 +76,19 @@ func (c *ServiceUpdate) Run(ctx context.Context, s *Session, parsed *kong.Contex
 		if err := c.shareLogin(ctx, s, spec.GetTask().GetContainer().GetImage()); err != nil {
 			return err
 		}
-		if proto.Equal(spec, was.GetSpec()) {
-			if !c.Quiet {
-				s.Err.Printf("%s: nothing changes.", was.GetSpec().GetName())
+		same := proto.Equal(spec, was.GetSpec())
+		if written = was; !same || c.overrides() != nil {
+			res, err := s.Services.UpdateService(ctx, c.request(was, spec))
+			if err != nil {
+				return err
 			}
-			written = was
-			return nil
+			s.warn(res.GetWarnings())
+			written = res.GetService()
 		}
-		res, err := s.Services.UpdateService(ctx, c.request(was, spec))
-		if err != nil {
-			return err
+		same = same && proto.Equal(written.GetOrders(), was.GetOrders()) && written.GetDependenciesMet() == was.GetDependenciesMet()
+		if same && !c.Quiet {
+			s.Err.Printf("%s: nothing changes.", was.GetSpec().GetName())
 		}
-		s.warn(res.GetWarnings())
-		written = res.GetService()
 		return nil
 	}
 	var err error
@@ -105,7 +106,7 @@ func (c *ServiceUpdate) Run(ctx context.Context, s *Session, parsed *kong.Contex
 		return err
 	}
 	t := target(written)
-	if written.GetRevision() != was.GetRevision() {
+	if written.GetRevision() != was.GetRevision() || c.overrides() != nil && underWay(written) {
 		t = rollingTarget(written)
 	}
 	t.Ports, t.Running = progress.AddedPorts(was.GetSpec(), written.GetSpec()), written.GetRevision() == was.GetRevision()
@@ -131,7 +132,7 @@ func (c *ServiceUpdate) request(was *warrenv1.Service, spec *warrenv1.ServiceSpe
 	if c.AtVersion != nil {
 		version = *c.AtVersion
 	}
-	return &warrenv1.UpdateServiceRequest{Ref: was.GetMeta().GetId(), Spec: spec, Version: version}
+	return &warrenv1.UpdateServiceRequest{Ref: was.GetMeta().GetId(), Spec: spec, Version: version, Overrides: c.overrides()}
 }
 
 // plan prints what the update would do.
@@ -179,7 +180,7 @@ func (c *ServiceUpdate) plan(ctx context.Context, s *Session) error {
 
 // This method returns the flags on the command line that cannot be combined with --rollback.
 func (c *ServiceUpdate) beside(parsed *kong.Context) []string {
-	may := []string{"rollback", "detach", "quiet", "monitor", "timeout", "context", "socket", "host"}
+	may := []string{"rollback", "detach", "quiet", "monitor", "timeout", "context", "socket", "host", "no-deps", "ignore-unavailable"} // rollbacks never wait
 	var others []string
 	for _, name := range slices.Sorted(maps.Keys(explicit(parsed))) {
 		if !slices.Contains(may, name) {

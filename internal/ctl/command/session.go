@@ -25,9 +25,9 @@ type Session struct {
 	Connection Connection
 	keeper     *contexts.Keeper // nil if no context is used
 
-	changesManagers bool                    // the command may add or remove managers
-	plan            func([]*warrenv1.Event) // set for a dry run
-	planned         []int                   // the number of events of each planned call
+	changesManagers bool                              // the command may add or remove managers
+	plan            func([]*warrenv1.Event, []string) // set for a dry run
+	planned         []int                             // the number of events of each planned call
 }
 
 // stale returns the warning that the output may be out of date.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/ctl/compose"
 	"github.com/cuemby/warren/internal/ctl/failure"
@@ -28,6 +29,7 @@ type StackDeploy struct {
 	// tag.
 	imageFlags `set:"resolve=always"`
 	buildFlags
+	overrideFlags
 	Prune        bool   `help:"Remove services of the stack that are not in the files."`
 	DryRun       bool   `aliases:"plan" help:"Change nothing. Show what would change."`
 	Atomic       bool   `help:"If a service fails, return the whole stack to the deploy before. A new stack is removed again."`
@@ -39,7 +41,7 @@ type StackDeploy struct {
 
 // Help returns the text below the usage line.
 func (StackDeploy) Help() string {
-	return `Waits until all services run. Deploying the same files again changes nothing, unless a tag in them now names another image. If the update of a service fails, this service rolls back by itself, the others keep the new version, and the exit code is 1. Ctrl-C stops watching; the deploy continues.
+	return `Waits until all services run. Deploying the same files again changes nothing, unless a tag in them now names another image, or a migration has failed and runs again. A service is updated only when the changed services in its depends_on meet their conditions. If the update of a service fails, this service rolls back by itself, the others keep the new version, and the exit code is 1. Ctrl-C stops watching; the deploy continues.
 
 Examples:
 
@@ -115,11 +117,22 @@ func (c *StackDeploy) Run(ctx context.Context, s *Session) error {
 		return err
 	case c.Atomic:
 		return errors.Join(err, c.undo(ctx, s, was, res))
-	case deployBefore(was) > 0 && deployBefore(was) < res.GetStack().GetDeploy():
+	case deployBefore(was) > 0 && deployBefore(was) < res.GetStack().GetDeploy() && s.keepsChanges(ctx, c.Stack, changes):
 		s.Err.Printf("The other services of %s keep the new version. `warrenctl stack rollback %s` returns all of them to deploy %d.",
 			c.Stack, c.Stack, deployBefore(was))
 	}
 	return err
+}
+
+// keepsChanges reports whether a change of a failed deploy may still apply, because its service has not
+// rolled back.
+func (s *Session) keepsChanges(ctx context.Context, name string, changes []*warrenv1.StackChange) bool {
+	stack, err := s.stack(ctx, name)
+	return err != nil || slices.ContainsFunc(changes, func(x *warrenv1.StackChange) bool {
+		return view.StackDone(x) != "" && !slices.ContainsFunc(stack.GetEntry().GetServices(), func(e *warrenv1.ServiceEntry) bool {
+			return e.GetService().GetSpec().GetName() == x.GetName() && e.GetService().GetReverted()
+		})
+	})
 }
 
 // send sends the stack to the managers. It returns the stack as it was before, and the response.
@@ -137,7 +150,7 @@ func (c *StackDeploy) send(ctx context.Context, s *Session, stack *compose.Stack
 		}
 		c.pin(ctx, s, templates, images, was)
 		res, err = deployStack(ctx, s.Stacks, &warrenv1.DeployStackRequest{
-			Name: c.Stack, Spec: stack.Spec, Prune: c.Prune, DryRun: c.DryRun, AllowWaiting: c.AllowWaiting,
+			Name: c.Stack, Spec: stack.Spec, Prune: c.Prune, DryRun: c.DryRun, AllowWaiting: c.AllowWaiting, Overrides: c.overrides(),
 		}, stack.SecretValues, s.uploading(c.Quiet))
 		return err
 	})
@@ -397,13 +410,14 @@ func stackTargets(stack *warrenv1.Stack, changes []*warrenv1.StackChange, revert
 		if x.GetKind() != warrenv1.StackObjectKind_STACK_OBJECT_KIND_SERVICE {
 			continue
 		}
-		t := progress.Target{Name: x.GetName(), Version: stack.GetMeta().GetVersion()}
+		t := progress.Target{Name: x.GetName(), Version: stack.GetMeta().GetVersion(), Deployed: !reverts}
 		switch x.GetAction() {
 		case warrenv1.StackAction_STACK_ACTION_CREATE:
 			t.Ports = progress.AddedPorts(nil, x.GetAfter())
 		case warrenv1.StackAction_STACK_ACTION_UPDATE:
 			t.Ports, t.Running = progress.AddedPorts(x.GetBefore(), x.GetAfter()), !x.GetReplacesTasks()
 			t.Rollout, t.Reverts = x.GetReplacesTasks(), reverts
+			t.Unchanged = !t.Rollout && proto.Equal(x.GetBefore(), x.GetAfter()) // an earlier rollout no longer waits
 		case warrenv1.StackAction_STACK_ACTION_REMOVE:
 			t.Removal = true
 		case warrenv1.StackAction_STACK_ACTION_KEEP:

@@ -24,7 +24,7 @@ type StackHistory struct {
 
 // Help returns the text below the usage line.
 func (StackHistory) Help() string {
-	return "The cluster keeps the last 10 deploys.\n\nExample:\n\n    warrenctl stack history shop"
+	return "The cluster keeps the last 10 deploys. A deploy has failed if one of its services was rolled back or paused after a failure, has failed to run, or is stuck.\n\nExample:\n\n    warrenctl stack history shop"
 }
 
 // Run runs the command.
@@ -47,7 +47,7 @@ type StackRollback struct {
 
 // Help returns the text below the usage line.
 func (StackRollback) Help() string {
-	return "Restores all services, and the versions of secrets and configs that they used. Data in volumes stays as it is.\n\nExample:\n\n    warrenctl stack rollback shop --to 3"
+	return "Restores all services, and the versions of secrets and configs that they used. Data in volumes stays as it is, and migrations that have succeeded do not run again.\n\nExample:\n\n    warrenctl stack rollback shop --to 3"
 }
 
 // Run runs the command.

@@ -111,6 +111,9 @@ func Describe(err error, flagOf func(path string) string) []string {
 	var said []string
 	for _, e := range flatten(err) {
 		program, ended := errors.AsType[*ExitError](e)
+		if _, excerpt := errors.AsType[*ExcerptError](e); excerpt {
+			continue // see Excerpts
+		}
 		if exitCode(e) != Interrupted && (!ended || program.Text != "") {
 			said = append(said, describe(e, flagOf))
 		}

@@ -66,7 +66,7 @@ type drainFollower struct {
 }
 
 func (f *drainFollower) run(ctx context.Context) error {
-	var pic drainPicture = &drainJournal{stream: f.streams.Err, last: map[*drain]drainLine{}}
+	var pic drainPicture = &drainJournal{stream: f.streams.Err, last: map[*drain]drainLine{}, printed: states{}}
 	if f.streams.Err.Terminal {
 		pic = &drainBars{screen{stream: f.streams.Err}}
 	}
@@ -349,6 +349,9 @@ func (d *drain) waitsFor(t *warrenv1.Task) string {
 		if status.GetState() == warrenv1.TaskState_TASK_STATE_RUNNING {
 			what = "its replacement" + where + " must receive connections"
 		}
+		if other.GetHeld() && status.GetPrepared() {
+			return "its replacement" + where + " is prepared, and starts when this task has stopped"
+		}
 		if why := output.OneLine(view.Waits(status)); why != "" {
 			what += ": " + why
 		}
@@ -392,11 +395,12 @@ func (b *drainBars) draw(drains []*drain, now time.Time) time.Time {
 	return time.Time{}
 }
 
-// drainJournal prints a line when the number of tasks, or what they wait for, has changed. The time
-// between two lines grows.
+// drainJournal prints a line when a task waits for something new, and for other progress from time to
+// time.
 type drainJournal struct {
-	stream output.Stream
-	last   map[*drain]drainLine
+	stream  output.Stream
+	last    map[*drain]drainLine
+	printed states
 }
 
 // drainLine is the last line that was printed about a node.
@@ -422,11 +426,19 @@ func (j *drainJournal) draw(drains []*drain, now time.Time) (again time.Time) {
 		if said == last.said {
 			continue
 		}
-		if due := last.at.Add(last.gap); printed && now.Before(due) {
+		waits := []string{d.lost}
+		for _, t := range d.left[:min(len(d.left), shownLeft)] {
+			waits = append(waits, d.waitsFor(t.GetTask()))
+		}
+		gap := countGap
+		switch due := last.at.Add(last.gap); {
+		case j.printed.add(waits...) || !printed:
+		case now.Before(due):
 			again = soonest(again, due)
 			continue
+		default:
+			gap = min(2*last.gap, countGapMax)
 		}
-		gap := min(max(countGap, 2*last.gap), countGapMax)
 		if at := d.deadline(now); at != "" && !printed {
 			said += "; " + at
 		}

@@ -48,7 +48,7 @@ func TestNodeDrainProgressDisplay(t *testing.T) {
 	for form, terminal := range map[string]bool{"terminal": true, "pipe": false} {
 		var seen, transcript bytes.Buffer
 		stream := output.Stream{Writer: &seen, Terminal: terminal}
-		var pic drainPicture = &drainJournal{stream: stream, last: map[*drain]drainLine{}}
+		var pic drainPicture = &drainJournal{stream: stream, last: map[*drain]drainLine{}, printed: states{}}
 		if terminal {
 			pic = &drainBars{screen{stream: stream}}
 		}

@@ -51,7 +51,7 @@ func Follow(ctx context.Context, c *client.Client, s *output.Streams, targets []
 	err := look(ctx, s, trackers, inbox, goesOn)
 	stop()
 	_ = watches.Wait() // the watches report their errors through the inbox
-	return err
+	return errors.Join(append([]error{err}, excerpts(ctx, c, trackers)...)...)
 }
 
 // look shows the progress until every target has arrived or is stuck. The function goesOn returns
@@ -129,12 +129,17 @@ func (t *Tracker) stuck(why string) error {
 		return fmt.Errorf("%s: %s", t.target.Name, why)
 	}
 	said := fmt.Sprintf("%s: %s: %s", t.target.Name, why, t.Counts())
+	if t.waitCode() != 0 && t.lost == "" && !t.removed {
+		return fmt.Errorf("%s: %s; the rollout keeps waiting; %s", said, message(t.rollout()), t.override())
+	}
 	if reason := cmp.Or(t.Reason(), t.Doing(), t.Stages()); reason != "" {
 		said += ": " + reason
 	}
 	switch {
 	case t.removed:
 		return errors.New(said)
+	case t.failed && t.runsToEnd():
+		return fmt.Errorf("%s; %s", said, t.runAgain())
 	case t.failed:
 		return fmt.Errorf("%s; see `warrenctl service logs %s`, and start the service again with `warrenctl service update --force %s`", said, t.target.Name, t.target.Name)
 	case t.isJob():

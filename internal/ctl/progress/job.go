@@ -90,7 +90,7 @@ func AwaitJob(ctx context.Context, c *client.Client, s *output.Streams, target T
 		stop()
 		_ = watches.Wait() // the watch reports its errors through the inbox
 	}()
-	told := ""
+	printed, told, toldAt := states{}, "", time.Time{}
 	for {
 		select {
 		case <-ctx.Done():
@@ -115,9 +115,9 @@ func AwaitJob(ctx context.Context, c *client.Client, s *output.Streams, target T
 		case verdict == Stuck:
 			return errors.New(target.Name + ": " + why)
 		}
-		if reason := t.Reason(); reason != "" && reason != told {
+		if reason := t.Reason(); printed.add(reason) || reason != "" && reason != told && s.Now().Sub(toldAt) >= countGap {
 			s.Err.Printf("%s: %s", target.Name, reason)
-			told = reason
+			told, toldAt = reason, s.Now()
 		}
 	}
 }

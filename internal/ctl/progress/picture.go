@@ -16,10 +16,6 @@ const (
 	barWidth = 20
 	// outputLines is how many lines are shown of the output of a failed task.
 	outputLines = 3
-	// countGap is the minimum time between two lines that differ only in their numbers. It grows up
-	// to countGapMax while only numbers change.
-	countGap    = time.Second
-	countGapMax = 30 * time.Second
 )
 
 // picture shows the progress of services.
@@ -34,7 +30,7 @@ func newPicture(s output.Stream) picture {
 	if s.Terminal {
 		return &bars{screen{stream: s}}
 	}
-	return &journal{stream: s, last: map[*Tracker]entry{}}
+	return &journal{stream: s, last: map[*Tracker]entry{}, printed: map[*Tracker]states{}}
 }
 
 // bars shows one progress bar for each service and redraws it in place.
@@ -144,6 +140,9 @@ func (b *bars) service(t *Tracker, width int, now time.Time) (lines []string, ag
 		lines = append(lines, indent+phase)
 		aged = t.phaseAges()
 	}
+	if override := t.override(); override != "" && verdict == Working {
+		lines = append(lines, indent+b.stream.Paint(output.Faint, override))
+	}
 	if doing := t.Doing(); doing != "" {
 		lines = append(lines, indent+b.stream.Paint(output.Faint, doing))
 	}
@@ -190,16 +189,18 @@ func (s *screen) show(lines []string) {
 	s.height = len(lines)
 }
 
-// journal prints a line when something has changed.
+// journal prints a line for each change of state, and for other progress from time to time.
 type journal struct {
-	stream output.Stream
-	last   map[*Tracker]entry
+	stream  output.Stream
+	last    map[*Tracker]entry
+	printed map[*Tracker]states
 }
 
 // entry is the last line that was printed about a service.
 type entry struct {
 	counts, stages string
 	phase, reason  string
+	override       string
 	verdict        Verdict
 	at             time.Time
 	gap            time.Duration
@@ -212,14 +213,18 @@ func (j *journal) draw(trackers []*Tracker, now time.Time) time.Time {
 		last, printed := j.last[t]
 		e := entry{counts: t.Counts(), stages: t.Stages(), reason: t.Reason(), verdict: verdict, at: now, gap: countGap}
 		if verdict == Working {
-			e.phase = t.Phase(time.Time{})
+			e.phase, e.override = t.Phase(time.Time{}), t.override()
 		}
-		news := !printed || e.verdict != last.verdict || e.reason != last.reason && e.reason != "" || e.phase != last.phase && e.phase != ""
+		if j.printed[t] == nil {
+			j.printed[t] = states{}
+		}
+		changed := e.counts != last.counts || e.stages != last.stages || e.reason != last.reason && e.reason != ""
+		news := j.printed[t].add(e.reason) || !printed || e.verdict != last.verdict || e.phase != last.phase && e.phase != ""
 		switch {
 		case !printed && verdict == Arrived && t.target.Unchanged:
 			j.last[t] = e
 			continue
-		case last.verdict != Working || !news && e.counts == last.counts && e.stages == last.stages:
+		case last.verdict != Working || !news && !changed:
 			continue
 		case t.latest == nil && t.lost == "" && verdict == Working:
 			continue // no progress is known yet
@@ -258,6 +263,9 @@ func (j *journal) print(t *Tracker, e, last entry) {
 		line += " (" + strings.Join(slices.DeleteFunc(said, func(s string) bool { return s == "" }), "; ") + ")"
 	}
 	j.stream.Printf("%s", line)
+	if e.override != "" && e.override != last.override {
+		j.stream.Printf("  %s", e.override)
+	}
 	if e.reason != last.reason {
 		for _, out := range t.LastOutput(outputLines) {
 			j.stream.Printf("  | %s", out)

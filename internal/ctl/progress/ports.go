@@ -131,7 +131,8 @@ func (t *Tracker) settle() {
 	}
 	t.verdict = Arrived
 	t.arrive()
-	if len(optional) > 0 && t.hint == "" {
-		t.hint = fmt.Sprintf("%s does not listen on %s yet. Connections to these ports are refused until it does.", t.target.Name, reason.JoinPorts(optional))
+	if len(optional) > 0 {
+		t.hint = strings.TrimPrefix(fmt.Sprintf("%s\n%s does not listen on %s yet. Connections to these ports are refused until it does.",
+			t.hint, t.target.Name, reason.JoinPorts(optional)), "\n")
 	}
 }

@@ -293,8 +293,8 @@ func TestProgressLinesLessFrequentDuringCrashLoop(t *testing.T) {
 		}
 		pic.draw([]*Tracker{tr}, now)
 	}
-	if lines := strings.Count(seen.String(), "\n"); lines < 4 || lines > 8 {
-		t.Errorf("%d lines in a minute of a crash loop, want about 6", lines)
+	if lines := strings.Count(seen.String(), "\n"); lines < 2 || lines > 4 {
+		t.Errorf("%d lines in a minute of a crash loop, want about 3", lines)
 	}
 }
 

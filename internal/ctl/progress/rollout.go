@@ -3,6 +3,7 @@ package progress
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -128,9 +129,12 @@ func (t *Tracker) decideRollout() bool {
 		}
 		t.verdict, t.rests, t.gist = Stuck, true, withWhy(what, r)
 		t.why = t.gist + fmt.Sprintf(" (%s); see `warrenctl why service %s`, then continue with `warrenctl service resume %s` or return to %s", t.Counts(), name, name, t.wayBack())
+		if next := t.afterFailure(r); next != "" {
+			t.why = t.gist + next
+		}
 	case state == warrenv1.RolloutState_ROLLOUT_STATE_COMPLETE && t.rolledBack() != nil:
 		t.verdict, t.rests, t.gist = Stuck, true, withWhy(fmt.Sprintf("rolled back to revision %d", r.GetTo()), r)
-		t.why = t.gist + fmt.Sprintf("; see `warrenctl why service %s`", name)
+		t.why = t.gist + cmp.Or(t.afterFailure(r), fmt.Sprintf("; see `warrenctl why service %s`", name))
 	case state == warrenv1.RolloutState_ROLLOUT_STATE_WAITING && r.GetPromotes() >= s.GetOrders().GetPromotes() && t.manned():
 		t.verdict, t.gist = Arrived, t.Phase(time.Time{})
 		t.hint = fmt.Sprintf("Continue with `warrenctl service promote %s`, or return to %s.", name, t.wayBack())
@@ -157,13 +161,18 @@ func (t *Tracker) manned() bool {
 	return t.latest.GetProgress().GetRunning() >= t.latest.GetProgress().GetDesired()
 }
 
-// arrive sets the hint that is printed after a blue-green rollout has switched: how long the old
-// tasks are kept for a rollback.
+// arrive sets the hint that is printed after a rollout: what the web requests have shown, and how long
+// the old tasks of a blue-green rollout are kept for a rollback.
 func (t *Tracker) arrive() {
-	if t.switched() {
-		t.hint = fmt.Sprintf("The old tasks of %s are kept until %s: `warrenctl service rollback %s` switches back at once.",
-			t.target.Name, t.rollout().GetKeepUntil().AsTime().In(t.began.Location()).Format("15:04:05"), t.target.Name)
+	var lines []string
+	if r := t.rollout(); t.target.Revision != 0 && !t.target.Unchanged && r.GetReason() == nil && r.GetMessage() != "" && !r.GetRollback() {
+		lines = append(lines, t.target.Name+": "+output.OneLine(r.GetMessage()))
 	}
+	if t.switched() {
+		lines = append(lines, fmt.Sprintf("The old tasks of %s are kept until %s: `warrenctl service rollback %s` switches back at once.",
+			t.target.Name, t.rollout().GetKeepUntil().AsTime().In(t.began.Location()).Format("15:04:05"), t.target.Name))
+	}
+	t.hint = strings.Join(lines, "\n")
 }
 
 // holding reports whether a canary stays at a step for its configured time, which does not count as
@@ -173,8 +182,11 @@ func (t *Tracker) holding() bool {
 }
 
 // awaitsOther reports whether a new service waits for another service that exists and has no
-// problem.
+// problem, or whether a rollout waits for another service, which its progress deadline limits.
 func (t *Tracker) awaitsOther() bool {
+	if t.waitCode() == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE {
+		return true
+	}
 	why := t.latest.GetProgress().GetReasonDetails()
 	return why.GetDependency() != nil && !why.GetDependency().GetMissing() && why.GetText() == ""
 }
@@ -221,6 +233,10 @@ func (t *Tracker) Phase(now time.Time) string {
 	default:
 		return ""
 	}
+	switch r.GetReason().GetCode() {
+	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE, warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE:
+		return message(r)
+	}
 	phase := t.running(now)
 	if r.GetRollback() {
 		phase = "rolling back"
@@ -238,6 +254,14 @@ func (t *Tracker) Phase(now time.Time) string {
 // running describes the phase of a rollout that is in progress.
 func (t *Tracker) running(now time.Time) string {
 	p, r := t.latest.GetProgress(), t.rollout()
+	switch {
+	case t.runsToEnd():
+		return ""
+	case view.Comparison(t.latest.GetService()).GetVerdict() == warrenv1.RequestVerdict_REQUEST_VERDICT_SUSPECT:
+		return "some requests to the new tasks have failed; waiting for more requests"
+	case slices.ContainsFunc(p.GetSlots(), (*warrenv1.SlotProgress).GetHeld):
+		return "preparing the new task before the old one stops"
+	}
 	switch t.strategy() {
 	case warrenv1.RolloutStrategy_ROLLOUT_STRATEGY_BLUE_GREEN:
 		if r.GetWeight() == 100 {

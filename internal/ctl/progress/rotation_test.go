@@ -88,7 +88,7 @@ func TestCARotationProgressDisplay(t *testing.T) {
 		{0, trustOf(0, pendingAgent("a"), pendingAgent("b"), pendingAgent("c"))},
 		{100 * time.Millisecond, trustOf(1, pendingAgent("b"), pendingAgent("c"))},
 		{200 * time.Millisecond, trustOf(1, isDown(pendingAgent("b")), pendingAgent("c"))},
-		{2 * time.Second, trustOf(2, isDown(pendingAgent("b")))},
+		{12 * time.Second, trustOf(2, isDown(pendingAgent("b")))},
 		{time.Minute, ended()},
 	}
 	var terminal, pipe bytes.Buffer

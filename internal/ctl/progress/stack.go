@@ -2,6 +2,7 @@ package progress
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -47,7 +48,7 @@ func FollowStack(ctx context.Context, c *client.Client, s *output.Streams, stack
 	err := look(ctx, s, trackers, w.inbox, func([]*Tracker) string { return stack.Continues })
 	stop()
 	<-ended
-	return err
+	return errors.Join(append([]error{err}, excerpts(ctx, c, trackers)...)...)
 }
 
 // decideBlocked sets the verdict of new services that wait for a service that will never start.
@@ -64,13 +65,16 @@ func decideBlocked(trackers []*Tracker, now time.Time) {
 			}
 			i := slices.IndexFunc(trackers, func(o *Tracker) bool { return o.target.Name == other })
 			// If the rollout of the other service was rolled back or paused, its old tasks still
-			// run, so the new service can start.
-			if i < 0 || trackers[i].verdict != Stuck || trackers[i].rests && !trackers[i].blocked {
+			// run, so the new service can start. A migration has no such tasks.
+			if i < 0 || trackers[i].verdict != Stuck || trackers[i].rests && !trackers[i].blocked && !trackers[i].runsToEnd() {
 				continue
 			}
 			t.verdict, t.rests, t.blocked, again = Stuck, true, true, true
 			t.gist = "waits for " + other + ", which has failed"
 			t.why = t.gist
+			if trackers[i].isJob() || trackers[i].runsToEnd() {
+				t.why += "; the next deploy runs " + other + " again, also with the same files"
+			}
 		}
 	}
 }

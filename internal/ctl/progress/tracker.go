@@ -37,6 +37,8 @@ type Target struct {
 	// Unchanged reports whether the command has left the service as it was. If the service is in its
 	// desired state, it is not monitored.
 	Unchanged bool
+	// Deployed reports whether the command is `stack deploy`, whose users repeat it to try again.
+	Deployed bool
 	// stack reports whether the target is a stack that is removed, and not one of its services.
 	stack bool
 }
@@ -170,6 +172,9 @@ func (t *Tracker) Observe(m *warrenv1.WatchServiceResponse, culprit *warrenv1.Ge
 // message about the service.
 func (t *Tracker) start(m *warrenv1.WatchServiceResponse) {
 	s := m.GetService()
+	if m.GetProgress().GetRunsToEnd() {
+		t.limits.Monitor = 0 // a program that has succeeded cannot fail later
+	}
 	switch {
 	case t.target.Unchanged && m.GetProgress().GetConverged():
 		t.limits.Monitor = 0
@@ -258,7 +263,7 @@ func (t *Tracker) decide(now time.Time) {
 	case t.decideStuck(now):
 	case t.limits.Timeout > 0 && reached(t.began, t.limits.Timeout):
 		t.verdict, t.why = Stuck, "not complete within "+t.limits.Timeout.String()
-	case t.limits.Stall > 0 && (t.holding() || t.awaitsOther() || t.isJob() && t.works(now)):
+	case t.limits.Stall > 0 && (t.holding() || t.awaitsOther() || (t.isJob() || t.runsToEnd()) && t.works(now)):
 		t.improved = now // the service waits on purpose or works, so this time does not count as a stall
 	case t.limits.Stall > 0 && reached(t.improved, t.limits.Stall):
 		t.verdict, t.why = Stuck, "no progress for "+t.limits.Stall.String()
@@ -273,6 +278,9 @@ func (t *Tracker) decideEnded() bool {
 	restarts := condition != warrenv1.RestartCondition_RESTART_CONDITION_NONE // after a failure
 	if t.target.Removal || restarts && condition != warrenv1.RestartCondition_RESTART_CONDITION_ON_FAILURE {
 		return false
+	}
+	if t.runsToEnd() && t.rolling() {
+		return false // the rollout decides, and may roll back
 	}
 	slots := m.GetProgress().GetSlots()
 	if len(slots) == 0 || len(slots) != int(m.GetProgress().GetDesired()) {
@@ -294,6 +302,9 @@ func (t *Tracker) decideEnded() bool {
 	if failed > 0 {
 		t.failed = true
 		t.verdict, t.why = Stuck, fmt.Sprintf("%d of %d tasks ended without success, and its restart condition is none", failed, len(slots))
+		if t.runsToEnd() {
+			t.why = "has failed"
+		}
 	}
 	return true
 }
@@ -313,6 +324,8 @@ func (t *Tracker) Counts() string {
 		return "removing"
 	case t.isJob():
 		return t.jobCounts()
+	case t.runsToEnd():
+		return t.endCounts()
 	}
 	if t.ended > 0 {
 		return fmt.Sprintf("%d/%d complete", t.ended, p.GetDesired())
@@ -355,9 +368,13 @@ func (t *Tracker) ending() string {
 
 // Stages returns how many tasks are in each state before running: "2 preparing, 1 starting".
 func (t *Tracker) Stages() string {
-	number := map[warrenv1.TaskState]int{}
+	number, prepared := map[warrenv1.TaskState]int{}, 0
 	for _, s := range t.latest.GetProgress().GetSlots() {
-		if s.GetState() < warrenv1.TaskState_TASK_STATE_RUNNING {
+		switch {
+		case s.GetState() >= warrenv1.TaskState_TASK_STATE_RUNNING:
+		case s.GetHeld() && s.GetPrepared():
+			prepared++
+		default:
 			number[s.GetState()]++
 		}
 	}
@@ -366,6 +383,9 @@ func (t *Tracker) Stages() string {
 		if n := number[state]; n > 0 {
 			said = append(said, fmt.Sprintf("%d %s", n, view.State(state)))
 		}
+	}
+	if prepared > 0 {
+		said = append(said, fmt.Sprintf("%d prepared", prepared))
 	}
 	return strings.Join(said, ", ")
 }
@@ -401,6 +421,8 @@ func (t *Tracker) Reason() string {
 	switch {
 	case reason == "" || t.verdict == Arrived:
 		return ""
+	case t.waitCode() != 0:
+		return "" // the phase says for what the rollout waits
 	case p.GetConverged() && len(required) == 0:
 		return "" // only ports are closed that the program may open later
 	case ofRollout && t.target.Removal:
@@ -427,16 +449,7 @@ func (t *Tracker) LastOutput(lines int) []string {
 	if t.Reason() == "" || t.lost != "" || t.culprit.GetEntry().GetTask().GetMeta().GetId() != t.latest.GetProgress().GetReasonTaskId() {
 		return nil
 	}
-	text := strings.TrimRight(t.culprit.GetEntry().GetTask().GetStatus().GetExit().GetLastOutput(), "\r\n")
-	if text == "" {
-		return nil
-	}
-	all := strings.Split(text, "\n")
-	all = all[max(0, len(all)-lines):]
-	for i := range all {
-		all[i] = output.OneLine(all[i])
-	}
-	return all
+	return lastLines(t.culprit.GetEntry().GetTask(), lines)
 }
 
 // reasonAge returns how long ago the reason arose.

@@ -72,7 +72,7 @@ func Task(r *warrenv1.GetTaskResponse, now time.Time) string {
 	p.say("Node", r.GetEntry().GetNodeHostname())
 	p.say("Desired state", capital(Desired(lifecycle.Desired(t))))
 	p.flag("Moving", t.GetDisplaced())
-	p.say("Current state", CurrentState(s, now))
+	p.say("Current state", taskState(t, now))
 	p.say("Message", s.GetMessage())
 	p.say("Error", s.GetError())
 	p.say("Log driver error", s.GetLogError())

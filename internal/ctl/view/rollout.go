@@ -7,7 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/cuemby/warren/internal/ctl/output"
+	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -108,11 +111,12 @@ func planColour(a warrenv1.PlannedAction) output.Colour {
 
 // PlanCounts summarizes a dry run: "3 tasks: 2 replaced, 1 kept".
 func PlanCounts(p *warrenv1.ServicePlan) string {
-	number, problems := map[warrenv1.PlannedAction]int{}, 0
+	number, problems, stay := map[warrenv1.PlannedAction]int{}, 0, false
 	for _, one := range p.GetTasks() {
 		number[one.GetAction()]++
 		if one.GetProblem() != "" {
 			problems++
+			stay = stay || one.GetAction() == warrenv1.PlannedAction_PLANNED_ACTION_REPLACE && one.GetNodeId() != ""
 		}
 	}
 	var said []string
@@ -136,10 +140,43 @@ func PlanCounts(p *warrenv1.ServicePlan) string {
 	if problems > 0 {
 		counts += fmt.Sprintf("; no node has room for %d now", problems)
 	}
+	if stay {
+		counts += ", and old tasks stay until their replacements have a node"
+	}
 	return counts
 }
 
 func rolloutState(r *warrenv1.Rollout) string { return word(r.GetState().String(), "ROLLOUT_STATE_") }
+
+// Comparison returns what the web requests say about the latest rollout of a service, or nil.
+func Comparison(s *warrenv1.Service) *warrenv1.RequestComparison {
+	c, r := s.GetRequestComparison(), s.GetRollout()
+	if of := c.GetRollout(); of == nil || !proto.Equal(of.GetStartedAt(), r.GetStartedAt()) || of.GetResumes() != r.GetResumes() {
+		return nil
+	}
+	return c
+}
+
+// overrideOf returns the flag that ends the wait of a service's rollout, or else the flags that a user has
+// given for it.
+func overrideOf(s *warrenv1.Service) string {
+	if r := s.GetRollout(); r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_RUNNING {
+		switch update := "`warrenctl service update " + s.GetSpec().GetName(); r.GetReason().GetCode() {
+		case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE:
+			return update + " --no-deps` ends the wait"
+		case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE:
+			return update + " --ignore-unavailable` ends the wait"
+		}
+	}
+	var flags []string
+	if s.GetOrders().GetOverrides().GetDependencies() {
+		flags = append(flags, "--no-deps")
+	}
+	if s.GetOrders().GetOverrides().GetUnavailable() {
+		flags = append(flags, "--ignore-unavailable")
+	}
+	return strings.Join(flags, ", ")
+}
 
 // rollout adds to the page the latest rollout of a service, and whether a user has paused rollouts.
 func (p *page) rollout(s *warrenv1.Service, now time.Time) {
@@ -161,6 +198,15 @@ func (p *page) rollout(s *warrenv1.Service, now time.Time) {
 		}
 		p.say("State", fmt.Sprintf("%s of the %s from revision %d to %d", rolloutState(r), what, r.GetFrom(), r.GetTo()))
 		p.say("Message", r.GetMessage())
+		var awaited []string
+		for _, a := range r.GetAwaited() {
+			awaited = append(awaited, fmt.Sprintf("%s (revision %d)", a.GetService(), a.GetRevision()))
+		}
+		p.say("Waits for", strings.Join(awaited, ", "))
+		p.say("Override", overrideOf(s))
+		if c := Comparison(s); c != nil && r.GetMessage() == "" {
+			p.say("Requests", reason.Requests(c))
+		}
 		p.say("Started", when(r.GetStartedAt(), now))
 		p.say("Since", when(r.GetSince(), now))
 		p.amount("Failed", int64(r.GetFailed()))

@@ -2,6 +2,7 @@ package view
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -44,6 +45,8 @@ func StackDeploys(deploys []*warrenv1.StackDeploy, now time.Time) *output.Table 
 		{Title: "DEPLOY", Key: "Deploy"}, {Title: "SERVICES", Key: "Services"}, {Title: "CREATED", Key: "Created"},
 		{Title: "BY", Key: "By"}, {Title: "NOTE", Key: "Note"}, {Title: "IMAGES", Key: "Images", Elastic: true},
 	}}
+	reasons := slices.ContainsFunc(deploys, func(d *warrenv1.StackDeploy) bool { return failureOf(d) != "" })
+	t.Columns = append(t.Columns, output.Column{Title: "FAILURE", Key: "Failure", Elastic: true, Wide: !reasons})
 	for i, d := range deploys {
 		var notes, images []string
 		if i == 0 {
@@ -51,6 +54,12 @@ func StackDeploys(deploys []*warrenv1.StackDeploy, now time.Time) *output.Table 
 		}
 		if d.GetRollbackOf() > 0 {
 			notes = append(notes, fmt.Sprintf("rollback to %d", d.GetRollbackOf()))
+		}
+		var colour output.Colour
+		if len(d.GetFailures()) > 0 {
+			notes, colour = append(notes, "failed"), output.Bad
+		} else if len(d.GetEarlierFailures()) > 0 {
+			notes = append(notes, "repeated after a failure")
 		}
 		for _, s := range d.GetSpec().GetServices() {
 			images = append(images, Image(s.GetTask().GetContainer().GetImage()))
@@ -60,11 +69,29 @@ func StackDeploys(deploys []*warrenv1.StackDeploy, now time.Time) *output.Table 
 			ID: d.GetMeta().GetId(), Name: name, Object: d,
 			Cells: []output.Cell{
 				cell(name), cell(strconv.Itoa(len(images))), cell(Ago(d.GetMeta().GetCreatedAt(), now)),
-				cell(d.GetBy()), cell(strings.Join(notes, ", ")), cell(strings.Join(images, ", ")),
+				cell(d.GetBy()), {Text: strings.Join(notes, ", "), Colour: colour}, cell(strings.Join(images, ", ")),
+				{Text: failureOf(d), Colour: colour},
 			},
 		})
 	}
 	return t
+}
+
+// failureOf returns the first reason why a deploy, or an earlier attempt of it, has failed. It is empty
+// if there is none.
+func failureOf(d *warrenv1.StackDeploy) string {
+	failures := d.GetFailures()
+	if len(failures) == 0 {
+		failures = d.GetEarlierFailures()
+	}
+	if len(failures) == 0 {
+		return ""
+	}
+	text := failures[0].GetService() + ": " + failures[0].GetMessage()
+	if more := len(failures) - 1; more > 0 {
+		text += " (and " + count(more, "other service", "other services") + ")"
+	}
+	return text
 }
 
 // StackQuotas returns the table of the stacks with a quota. Each cell has what the stack may use,

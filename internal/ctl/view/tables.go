@@ -129,7 +129,7 @@ func Tasks(entries []*warrenv1.TaskEntry, now time.Time) *output.Table {
 			Cells: []output.Cell{
 				id(task.GetMeta().GetId()), name, cell(Image(e.GetImage())), cell(e.GetNodeHostname()),
 				cell(capital(Desired(lifecycle.Desired(task)))),
-				{Text: CurrentState(status, now), Colour: healthColour(status)},
+				{Text: taskState(task, now), Colour: healthColour(status)},
 				{Text: Problem(status), Colour: problemColour(status)},
 				id(status.GetImageDigest()), cell(exit), number(restarts(status)), cell(pid), id(status.GetContainerId()),
 				cell(status.GetAddress()), cell(serving(status)), cell(Health(status.GetHealth())), cell(e.GetIpv6Address()),
@@ -137,6 +137,19 @@ func Tasks(entries []*warrenv1.TaskEntry, now time.Time) *output.Table {
 		})
 	}
 	return t
+}
+
+// taskState is like CurrentState, but also says if a task is held until the task that it replaces has
+// stopped.
+func taskState(t *warrenv1.Task, now time.Time) string {
+	s := t.GetStatus()
+	switch {
+	case !t.GetHeld() || !lifecycle.Wanted(t) || Ended(s.GetState()):
+		return CurrentState(s, now)
+	case s.GetPrepared():
+		return "Prepared, starts after the old task"
+	}
+	return CurrentState(s, now) + ", starts after the old task"
 }
 
 // CurrentState describes the state of a task: Running 3 minutes ago, 2 restarts.
