@@ -14,6 +14,8 @@ func TestCreateServiceRolloutFlags(t *testing.T) {
 		{"--update-monitor 0s", `update { monitor {} }`},
 		{"--update-failure-action revert", `update { failure_action: FAILURE_ACTION_ROLLBACK }`},
 		{"--update-failure-action continue", `update { failure_action: FAILURE_ACTION_CONTINUE }`},
+		{"--update-request-check off", `update { request_check: REQUEST_CHECK_OFF }`},
+		{"--update-request-check on", `update { request_check: REQUEST_CHECK_ON }`},
 		{"--update-max-unavailable 3", `update { max_unavailable: 3 }`},
 		{"--max-unavailable 3", `update { max_unavailable: 3 }`},
 		{"--update-strategy rolling", `update { strategy: ROLLOUT_STRATEGY_ROLLING }`},

@@ -36,7 +36,7 @@ func full() *warrenv1.ServiceSpec {
 			Restart: &warrenv1.RestartPolicy{MaxDelay: durationpb.New(time.Minute)},
 			Health:  &warrenv1.HealthCheck{Probe: &warrenv1.HealthCheck_Http{Http: &warrenv1.HttpProbe{Port: 80}}, Interval: durationpb.New(time.Second)},
 		},
-		Update:   &warrenv1.UpdatePolicy{Strategy: warrenv1.RolloutStrategy_ROLLOUT_STRATEGY_CANARY, Canary: []*warrenv1.CanaryStep{{Weight: 5}}},
+		Update:   &warrenv1.UpdatePolicy{Strategy: warrenv1.RolloutStrategy_ROLLOUT_STRATEGY_CANARY, Canary: []*warrenv1.CanaryStep{{Weight: 5}}, RequestCheck: warrenv1.RequestCheck_REQUEST_CHECK_OFF},
 		Networks: []*warrenv1.NetworkAttachment{{Network: "back", Aliases: []string{"w"}}},
 		Endpoint: &warrenv1.EndpointSpec{Ports: []*warrenv1.PortSpec{{Protocol: warrenv1.Protocol_PROTOCOL_TCP, Target: 80, Published: 8080, Address: "10.0.0.1"}}},
 		Routes:   []*warrenv1.Route{{Host: "shop.example.com"}},

@@ -28,6 +28,7 @@ func load(ctx context.Context, w io.Writer, args []string) error {
 	ca := flags.String("ca", "", "file with the certificates of trusted CAs")
 	http2 := flags.Bool("http2", false, "use HTTP/2")
 	pause := flags.Duration("pause", 0, "pause after each answer")
+	balancer := flags.Bool("balancer", false, "name another client on each connection")
 	if err := flags.Parse(args[1:]); err != nil {
 		return err
 	}
@@ -49,6 +50,11 @@ func load(ctx context.Context, w io.Writer, args []string) error {
 	for i := range askers {
 		a := &askers[i]
 		*a = asker{pause: *pause, answers: tally{}, failures: tally{}}
+		request := request.Clone(ctx)
+		if *balancer {
+			request.Header.Set("X-Forwarded-For", fmt.Sprintf("192.0.2.%d", i+1))
+			request.Header.Set("X-Forwarded-Proto", "https")
+		}
 		switch {
 		case to.url.Scheme == "ws" || to.url.Scheme == "wss":
 			if a.client, err = newSocketClient(to); err != nil {
@@ -175,7 +181,7 @@ func (a *asker) askUntil(ctx context.Context) {
 		}
 		_, from := a.client.connections()
 		a.failed(failure{asked: started, ended: time.Now(), from: from, err: err})
-		wait(ctx, afterFailure)
+		wait(ctx, max(a.pause, afterFailure))
 	}
 	a.client.hangUp()
 	a.dialled, _ = a.client.connections()

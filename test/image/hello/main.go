@@ -8,6 +8,7 @@
 //	                       told all clients that their connections close. Other answers:
 //	                         /request            the request as the server has received it, as JSON
 //	                         /slow?for=D         the usual answer, after the duration D
+//	                         /flaky              the status 500 for one of $FAIL_EVERY requests; not logged
 //	                         /events?n=N&every=D N server-sent events
 //	                         /echo               a WebSocket that returns each message
 //	hello listen-late D    do nothing for the duration D, then serve
@@ -40,12 +41,14 @@
 //	                       send this number of bytes to a sink, check that they arrived unchanged,
 //	                       and print the rate
 //	hello load URL --for D --connections N --keepalive=true|false --http2 --pause D
-//	               --resolve ADDRESS --ca FILE
+//	               --resolve ADDRESS --ca FILE --balancer
 //	                       send requests without a pause, or with a pause after each answer; print
 //	                       the rate, the failures and who answered. If the URL is that of a
 //	                       WebSocket (wss://web/echo), send messages on open WebSockets, and check
 //	                       that each of them returns. --resolve connects to this address instead of
-//	                       the host in the URL, and --ca trusts the certificates in this file
+//	                       the host in the URL, and --ca trusts the certificates in this file.
+//	                       --balancer acts as a load balancer that ends TLS: each connection names
+//	                       another client in X-Forwarded-For
 //
 // A client ends with status 1 if anything failed. These commands cause problems:
 //

@@ -7,7 +7,9 @@ import (
 	"log"
 	"net/http"
 	"net/url"
+	"os"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/net/websocket"
@@ -19,6 +21,7 @@ type site struct {
 	me              answerer
 	open            *connections
 	stopping, ended context.Context
+	flaky           atomic.Int64 // the number of requests for /flaky
 }
 
 func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -30,6 +33,12 @@ func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		tellHealth(w)
 		return
 	case "/quiet":
+		fmt.Fprint(w, s.me.to(r.RemoteAddr))
+		return
+	case "/flaky":
+		if n, _ := strconv.ParseInt(os.Getenv("FAIL_EVERY"), 10, 64); n > 0 && s.flaky.Add(1)%n == 0 {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
 		fmt.Fprint(w, s.me.to(r.RemoteAddr))
 		return
 	case "/echo":
