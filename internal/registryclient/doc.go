@@ -10,5 +10,6 @@
 // The package also reads the logins that `docker login` has stored, and checks logins (login.go), so
 // that users can store them in the cluster.
 //
-// Start reading at Resolve.
+// Start reading at Resolve. Repository is for checks for newer images, which ask several questions and
+// can wait longer.
 package registryclient

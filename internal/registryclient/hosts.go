@@ -9,7 +9,6 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
 
 	"github.com/cuemby/warren/internal/registries"
 )
@@ -18,48 +17,16 @@ import (
 // helper may ask the user for a passphrase.
 const loginTime = 30 * time.Second
 
+// idleTime is how long an unused connection stays open.
+const idleTime = 30 * time.Second
+
 // hostsDirs are the folders with this machine's settings for registries.
 var hostsDirs = registries.DefaultDirs
 
 // Logins is a function that returns the login for a host.
 type Logins func(ctx context.Context, host string) (authn.Authenticator, error)
 
-// access is how this package asks a registry.
-type access struct {
-	logins Logins
-	// time limits the requests to each host.
-	time time.Duration
-	// limits, which may be nil, receives what the registry says about its limits.
-	limits *Limits
-}
-
-// eachHost calls the function `ask` for each host that serves a registry's images, until a call
-// succeeds: first for the registry's mirrors, then for the registry itself. It returns the last
-// error.
-func (a access) eachHost(ctx context.Context, registry name.Registry, ask func(context.Context, ...remote.Option) error) error {
-	endpoints, err := endpointsOf(ctx, registry)
-	if err != nil {
-		return err
-	}
-	for _, endpoint := range endpoints {
-		var login authn.Authenticator
-		if login, err = a.logins(ctx, endpoint.Host); err != nil {
-			continue
-		}
-		err = func() error {
-			ctx, cancel := context.WithTimeout(ctx, a.time)
-			defer cancel()
-			return brief(ctx, ask(ctx, remote.WithContext(ctx), remote.WithTransport(a.limits.watch(endpoint.Transport)), remote.WithAuth(login),
-				remote.WithUserAgent("warren"), remote.WithRetryPredicate(func(error) bool { return false }), remote.WithRetryStatusCodes()))
-		}()
-		if err == nil {
-			return nil
-		}
-	}
-	return err
-}
-
-func endpointsOf(ctx context.Context, registry name.Registry) ([]registries.Endpoint, error) {
+func endpointsOf(ctx context.Context, registry name.Registry, connectTime time.Duration) ([]registries.Endpoint, error) {
 	host := registry.RegistryStr()
 	access := registries.Access{Dirs: hostsDirs}
 	if registry.Scheme() == "http" { // on this machine or in a private network
@@ -74,7 +41,7 @@ func endpointsOf(ctx context.Context, registry name.Registry) ([]registries.Endp
 		return nil, err
 	}
 	if len(endpoints) == 0 {
-		direct := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: dial, TLSHandshakeTimeout: connectTime, DisableKeepAlives: true}
+		direct := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: dialer(connectTime), TLSHandshakeTimeout: connectTime, IdleConnTimeout: idleTime}
 		endpoints = []registries.Endpoint{{Host: host, Transport: direct}}
 	}
 	return endpoints, nil

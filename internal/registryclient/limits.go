@@ -12,6 +12,7 @@ import (
 // is ready to use.
 type Limits struct {
 	mu         sync.Mutex
+	answered   bool
 	scarce     bool
 	retryAfter time.Duration
 }
@@ -33,14 +34,15 @@ func (l *Limits) RetryAfter() time.Duration {
 	return l.retryAfter
 }
 
-// watch returns a transport that reads the limits in all answers that pass it.
-func (l *Limits) watch(next http.RoundTripper) http.RoundTripper {
-	if l == nil {
-		return next
-	}
-	return watched{next, l}
+// Answered reports whether any request has got an answer, also an error. Then the registry is not
+// down, even if it does not answer the requests for one repository.
+func (l *Limits) Answered() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.answered
 }
 
+// watched is a transport that reads the limits in all answers that pass it.
 type watched struct {
 	http.RoundTripper
 	limits *Limits
@@ -58,6 +60,7 @@ func (w watched) RoundTrip(r *http.Request) (*http.Response, error) {
 func (l *Limits) read(response *http.Response) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.answered = true
 	limit, limited := quota(response.Header.Get("Ratelimit-Limit"))
 	left, known := quota(response.Header.Get("Ratelimit-Remaining"))
 	if limited && known {

@@ -50,7 +50,7 @@ func CheckLogin(ctx context.Context, registry string, login *warrenv1.RegistryLo
 	if err != nil {
 		return err
 	}
-	endpoints, err := endpointsOf(ctx, at)
+	endpoints, err := endpointsOf(ctx, at, background.connect)
 	if err != nil {
 		return err
 	}

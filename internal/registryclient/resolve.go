@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"path"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
@@ -51,6 +50,8 @@ var ErrNotFound = errors.New("no such image")
 // ErrLimited means that the registry accepts no more requests for a while.
 var ErrLimited = errors.New("the registry limits the number of requests")
 
+var errSilent = errors.New("the registry does not answer in time")
+
 // Resolve returns image (NAME[:TAG]) with the current digest of its tag. It does not change the
 // name of an image with a digest, and needs the registry only for the platforms of such an image.
 // It does not change an invalid name either. The error explains in one line why the digest is not
@@ -61,12 +62,15 @@ func Resolve(ctx context.Context, image string, logins Logins) (Image, error) {
 		return Image{Name: image}, nil //nolint:nilerr // the managers check the name, and explain what is wrong
 	}
 	var found Image
-	err = access{logins: logins, time: wholeTime}.eachHost(ctx, ref.Context().Registry, func(_ context.Context, options ...remote.Option) error {
-		manifest, err := remote.Get(ref, options...)
+	repository := &Repository{name: ref.Context(), logins: logins, patience: patience{connect: connectTime}}
+	defer repository.Close()
+	err = repository.eachHost(ctx, wholeTime, func(ctx context.Context, p *remote.Puller) error {
+		manifest, err := p.Get(ctx, ref)
 		if err != nil {
 			return err
 		}
-		found = Image{Platforms: platformsOf(manifest), Digest: manifest.Digest.String(), MediaType: string(manifest.MediaType), SizeBytes: manifest.Size}
+		found = Image{Digest: manifest.Digest.String(), MediaType: string(manifest.MediaType), SizeBytes: manifest.Size}
+		found.Platforms, _ = platformsOf(manifest)
 		return nil
 	})
 	tag, tagged := ref.(name.Tag)
@@ -91,52 +95,60 @@ const maxPlatforms = 64
 var format = regexp.MustCompile(`^[a-z0-9]+/[a-z0-9]+(/[a-z0-9.]+)?$`)
 
 // platformsOf returns the platforms in an image's index, or the one in the configuration of an
-// image without an index. It returns nil if they are not known: the nodes then find out whether
-// they can run the image.
-func platformsOf(manifest *remote.Descriptor) (found []string) {
-	var named []*v1.Platform
+// image without an index, and their manifests as in Build. It returns nil if they are not known: the
+// nodes then find out whether they can run the image.
+func platformsOf(manifest *remote.Descriptor) (found []string, manifests map[string]string) {
+	var parts []v1.Descriptor
 	if manifest.MediaType.IsIndex() {
 		index, err := v1.ParseIndexManifest(bytes.NewReader(manifest.Manifest))
 		if err != nil {
-			return nil
+			return nil, nil
 		}
-		for _, part := range index.Manifests {
-			named = append(named, part.Platform)
-		}
+		parts = index.Manifests
 	} else if image, err := manifest.Image(); err == nil {
 		if config, err := image.ConfigFile(); err == nil {
-			named = append(named, config.Platform())
+			parts = append(parts, v1.Descriptor{Digest: manifest.Digest, Platform: config.Platform()})
 		}
 	}
-	for _, p := range named {
+	manifests = map[string]string{}
+	for _, part := range parts {
+		p := part.Platform
 		if p == nil || p.OS == "unknown" { // build tools store attestations as unknown/unknown
 			continue
 		}
-		text := strings.ToLower(path.Join(p.OS, p.Architecture, p.Variant))
-		if format.MatchString(text) && !slices.Contains(found, text) {
-			found = append(found, text)
+		switch text := strings.ToLower(path.Join(p.OS, p.Architecture, p.Variant)); {
+		case !format.MatchString(text):
+		case manifests[text] == "":
+			found, manifests[text] = append(found, text), part.Digest.String()
+		default:
+			manifests[text] += "," + part.Digest.String()
 		}
 	}
 	if len(found) > maxPlatforms {
-		return nil
+		return nil, nil
 	}
-	return found
+	if len(parts) > 2*maxPlatforms { // the digests are stored in the state
+		return found, nil
+	}
+	return found, manifests
 }
 
-// dial connects to a registry. It fails quickly if that is not possible.
-func dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
-		return nil, err
+// dialer returns a function that connects to a registry, and fails after the given time.
+func dialer(limit time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		host, _, err := net.SplitHostPort(addr)
+		if err != nil {
+			return nil, err
+		}
+		d := net.Dialer{Timeout: limit}
+		switch top := host[strings.LastIndexByte(host, '.')+1:]; top {
+		case "invalid":
+			return nil, &net.OpError{Op: "dial", Net: network, Err: &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}}
+		case "test", "example":
+			d.Timeout = reservedTime
+		}
+		return d.DialContext(ctx, network, addr)
 	}
-	d := net.Dialer{Timeout: connectTime}
-	switch top := host[strings.LastIndexByte(host, '.')+1:]; top {
-	case "invalid":
-		return nil, &net.OpError{Op: "dial", Net: network, Err: &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}}
-	case "test", "example":
-		d.Timeout = reservedTime
-	}
-	return d.DialContext(ctx, network, addr)
 }
 
 // brief returns in one line why a registry did not return the digest.
@@ -162,7 +174,7 @@ func brief(ctx context.Context, err error) error {
 	case errors.As(err, &dns):
 		return errors.New("the registry's name has no address")
 	case ctx.Err() != nil, errors.As(err, &op) && op.Timeout():
-		return errors.New("the registry does not answer in time")
+		return errSilent
 	case errors.As(err, &op):
 		return op.Err
 	default:

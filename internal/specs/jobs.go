@@ -42,12 +42,12 @@ func Replicas(spec *warrenv1.ServiceSpec) uint32 {
 
 // JobKeep returns how long a job is kept after its end. `forever` is true for a job of a stack
 // whose spec does not set the time. Otherwise, the job would be deleted, and the next deploy of the
-// stack would create it and run it again.
+// stack would create it and run it again. A job with automatic updates also stays, for its next image.
 func JobKeep(spec *warrenv1.ServiceSpec) (keep time.Duration, forever bool) {
 	if keep := spec.GetJob().GetKeep(); keep != nil {
 		return keep.AsDuration(), false
 	}
-	return DefaultJobKeep, spec.GetLabels()[StackLabel] != ""
+	return DefaultJobKeep, spec.GetLabels()[StackLabel] != "" || wantsUpdates(spec)
 }
 
 // longestWindow is the window of a job's restart policy if the user has not set one. It is longer

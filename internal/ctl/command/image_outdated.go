@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"errors"
 
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/view"
@@ -17,7 +18,7 @@ type ImageOutdated struct {
 // Help returns the text below the usage line.
 func (ImageOutdated) Help() string {
 	return "Shows images that a service's tag names since it was deployed, and tags with newer versions: for 1.27.3-alpine, the newest 1.27.x-alpine and 1.x.y-alpine. " +
-		"The leader asks the registries, with the cluster's logins, and remembers the answers for 10 minutes.\n\n" +
+		"The leader asks the registries, with the cluster's logins, and remembers the answers for 10 minutes. The exit code is 1 if no image could be checked.\n\n" +
 		"Install a newer image with `warrenctl service update SERVICE --image IMAGE`, or automatically with --auto-update."
 }
 
@@ -27,24 +28,38 @@ func (c *ImageOutdated) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	if c.Format == "json" || c.Format == "" && c.Output != "table" && c.Output != "wide" && c.Output != "name" {
-		return c.List(s.Out, view.CheckedImages(res.GetServices())) // also those without newer images
+	if err := c.print(s, res.GetServices()); err != nil {
+		return err
 	}
-	current := 0
+	failed, answered := false, false
 	for _, service := range res.GetServices() {
-		switch {
-		case service.GetProblem() != "" && service.GetCheckedAt() != nil:
-			s.Err.Printf("%s %s (%s): %s; it last answered %s", s.Err.Paint(output.Warning, "note:"), service.GetService(), service.GetImage(),
-				output.OneLine(service.GetProblem()), view.Ago(service.GetCheckedAt(), s.Now()))
-		case service.GetProblem() != "":
-			s.Err.Printf("%s %s (%s): %s", s.Err.Paint(output.Warning, "note:"), service.GetService(), service.GetImage(), output.OneLine(service.GetProblem()))
-		case len(service.GetNewer()) == 0:
-			current++
+		if service.GetProblem() != "" && !service.GetPartial() {
+			failed = true
+		} else if service.GetCheckedAt() != nil {
+			answered = true
 		}
 	}
-	if current > 0 && current == len(res.GetServices()) && c.Output == "table" && !c.Quiet && c.Format == "" {
+	if failed && !answered {
+		return errors.New("no image could be checked: the leader must reach the registries, and have their logins (`warrenctl registry login`)")
+	}
+	return nil
+}
+
+func (c *ImageOutdated) print(s *Session, services []*warrenv1.ServiceImage) error {
+	if c.Format == "json" || c.Format == "" && c.Output != "table" && c.Output != "wide" && c.Output != "name" {
+		return c.List(s.Out, view.CheckedImages(services)) // also those without newer images
+	}
+	noted, outdated := false, false
+	for _, service := range services {
+		for _, note := range view.ImageNotes(service, s.Now()) {
+			s.Err.Printf("%s %s (%s): %s", s.Err.Paint(output.Warning, "note:"), service.GetService(), service.GetImage(), output.OneLine(note))
+			noted = true
+		}
+		outdated = outdated || len(service.GetNewer()) > 0
+	}
+	if len(services) > 0 && !noted && !outdated && c.Output == "table" && !c.Quiet && c.Format == "" {
 		s.Err.Printf("No service has a newer image.")
 		return nil
 	}
-	return c.List(s.Out, view.NewerImages(res.GetServices(), s.Now()))
+	return c.List(s.Out, view.NewerImages(services, s.Now()))
 }

@@ -84,6 +84,7 @@ func (f *imageFlags) specOf(ctx context.Context, s *Session, parsed *kong.Contex
 	}
 	resolved, _ := f.resolve(ctx, s, image, quiet)
 	setImage(spec, resolved)
+	s.pinImage(spec, &image)
 	return spec, f.shareLogin(ctx, s, image)
 }
 

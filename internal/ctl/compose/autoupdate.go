@@ -2,6 +2,7 @@ package compose
 
 import (
 	"strconv"
+	"strings"
 
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -22,10 +23,15 @@ var UpdateLabels = []Key{
 }
 
 // autoUpdate turns the labels in UpdateLabels into automatic updates, unless x-warren contains
-// auto-update.
+// auto-update. Neither replaces an image whose digest is in the files.
 func (s *serviceConverter) autoUpdate() {
 	extension, _ := s.from.Extensions["x-warren"].(map[string]any)
+	image := s.spec.GetTask().GetContainer().GetImage() // as in the files: a deploy adds digests later
+	const pinned = "service %s: its image has a digest, so Warren installs no newer one, although %s asks for it; remove the digest to get automatic updates"
 	if _, chosen := extension["auto-update"]; chosen || specs.IsJob(s.spec) {
+		if specs.PinImage(s.spec, image); specs.ImagePinned(s.spec) {
+			s.note(s.at.at("x-warren").near("auto-update"), "auto-update", pinned, s.key, "auto-update")
+		}
 		return
 	}
 	const watchtower = "com.centurylinklabs.watchtower."
@@ -38,6 +44,9 @@ func (s *serviceConverter) autoUpdate() {
 		reports = s.firstLabel("diun.enable")
 	}
 	switch {
+	case updates != "" && strings.Contains(image, "@"):
+		s.spec.AutoUpdate = nil // x-warren may contain a window
+		s.note(s.labelAt(updates), updates, pinned, s.key, "the label "+updates)
 	case updates != "":
 		if s.spec.AutoUpdate == nil { // x-warren may contain a window
 			s.spec.AutoUpdate = &warrenv1.AutoUpdate{}

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/cuemby/warren/internal/specs"
 )
 
 func TestUpdateLabels(t *testing.T) {
@@ -44,5 +46,20 @@ services:
 		"compose.yaml:8: service f: Warren installs the new image by itself",
 	}; !slices.Equal(notes, want) {
 		t.Errorf("got the notes\n%s\nwant\n%s", strings.Join(notes, "\n"), strings.Join(want, "\n"))
+	}
+}
+
+func TestImageWithDigestGetsNoAutomaticUpdates(t *testing.T) {
+	digest := "@sha256:" + strings.Repeat("a", 64)
+	s := load(t, write(t, map[string]string{"compose.yaml": strings.ReplaceAll(`
+services:
+  a: {image: "app:8@", labels: {com.centurylinklabs.watchtower.enable: "true"}, x-warren: {auto-update-window: "* 2 * * *"}}
+  b: {image: "app@", deploy: {labels: {shepherd.enable: "true"}}}
+  c: {image: "app:8@", x-warren: {auto-update: tag, auto-update-min-age: 3d}}
+`, "@", digest)}))
+	for i, service := range s.Spec.GetServices() {
+		if specs.AutoUpdates(service) != 0 || len(s.Notes) != 3 || !strings.Contains(s.Notes[i].Text, "its image has a digest") {
+			t.Errorf("%v has the notes %v", service, s.Notes)
+		}
 	}
 }

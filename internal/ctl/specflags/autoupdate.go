@@ -2,13 +2,13 @@ package specflags
 
 import warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 
-// applyAutoUpdate also removes the window if there are no more automatic updates.
+// applyAutoUpdate also removes the other settings if there are no more automatic updates.
 func applyAutoUpdate(f *Field, spec *warrenv1.ServiceSpec, c Change) error {
 	if err := f.write(spec, c); err != nil {
 		return err
 	}
 	if u := spec.GetAutoUpdate(); u.GetLevel() <= warrenv1.AutoUpdateLevel_AUTO_UPDATE_LEVEL_NEVER && u != nil {
-		u.Window = ""
+		u.Window, u.MinAge, u.PinnedImage = "", nil, ""
 	}
 	return nil
 }

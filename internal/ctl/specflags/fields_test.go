@@ -16,6 +16,7 @@ func TestEveryServiceFieldHasFlagOrOutput(t *testing.T) {
 		"replicated":                          true, // without --mode global
 		"replicated_job.replicas":             true, // --replicas
 		"task.force":                          true, // --force increases it
+		"auto_update.pinned_image":            true, // an image with a digest sets it
 		"task.host_ports":                     true, // --publish host:PORT
 		"task.limits.devices":                 true, // devices cannot be limited
 		"task.reservations.pids":              true, // processes cannot be reserved

@@ -7,6 +7,9 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/specflags"
+	"github.com/cuemby/warren/internal/imagetag"
+	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -34,6 +37,30 @@ func NewerImages(services []*warrenv1.ServiceImage, now time.Time) *output.Table
 		}
 	}
 	return t
+}
+
+// ImageNotes returns what a user should know about the check of a service's image, apart from the
+// newer images.
+func ImageNotes(s *warrenv1.ServiceImage, now time.Time) (notes []string) {
+	switch {
+	case s.GetProblem() != "" && s.GetCheckedAt() != nil && !s.GetPartial():
+		notes = append(notes, s.GetProblem()+"; it last answered "+Ago(s.GetCheckedAt(), now))
+	case s.GetProblem() != "":
+		notes = append(notes, s.GetProblem())
+	}
+	for _, old := range s.GetSkipped() {
+		notes = append(notes, imagetag.Of(old.GetImage())+" is skipped, because it was built long before the running image, on "+date(old))
+	}
+	for _, tag := range s.GetOtherTags() {
+		notes = append(notes, "there is also the tag "+tag+", which automatic updates never install")
+	}
+	// The table shows failed images, and the problem shows why a check has failed.
+	if o := s.GetObstacle(); o != nil && len(s.GetNewer()) > 0 && o.GetCode() > warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_TAG_NOT_COMPARABLE &&
+		o.GetCode() != warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_IMAGE_FAILED {
+		problem, _ := reason.UpdateObstacle(o, s.GetService())
+		notes = append(notes, problem)
+	}
+	return notes
 }
 
 // CheckedImages returns a table with one line for each service, for programs.
@@ -65,6 +92,9 @@ func autoUpdate(s *warrenv1.ServiceImage, newer *warrenv1.NewerImage) output.Cel
 	text := specflags.AutoUpdate(s.GetAutoUpdate())
 	if window := s.GetAutoUpdate().GetWindow(); window != "" {
 		text += ", " + window
+	}
+	if age := s.GetAutoUpdate().GetMinAge().AsDuration(); age > 0 {
+		text += ", after " + times.FormatDuration(age)
 	}
 	return cell(text)
 }

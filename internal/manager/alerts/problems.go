@@ -41,7 +41,9 @@ func problems(s state.Snapshot, key string, now time.Time) (found []*warrenv1.Al
 	switch kind {
 	case serviceKey:
 		if service := s.Service(id); service != nil && !service.GetRemoving() {
-			return serviceProblems(s, service, now)
+			found, next = serviceProblems(s, service, now)
+			ofUpdates, at := autoUpdateProblems(service, now)
+			return append(found, ofUpdates...), times.Earlier(next, at)
 		}
 	case nodeKey:
 		if node := s.Node(id); node != nil {

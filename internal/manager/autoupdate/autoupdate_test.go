@@ -198,7 +198,7 @@ func TestOnlyLeftImageFails(t *testing.T) {
 
 func TestServicesOfStackUpdatedOneAfterTheOther(t *testing.T) {
 	in := func(s *warrenv1.Service) { s.Spec.Labels = map[string]string{specs.StackLabel: "shop"} }
-	db := outdated("db", in)
+	db := outdated("db", in, func(s *warrenv1.Service) { s.Spec.GetReplicated().Replicas = 0 }) // meets every condition
 	web := outdated("api", in, func(s *warrenv1.Service) {
 		s.Spec.DependsOn, s.DependenciesMet = []*warrenv1.Dependency{{Service: "db"}}, true
 	})

@@ -11,7 +11,6 @@ import (
 
 	"github.com/cuemby/warren/internal/imagetag"
 	"github.com/cuemby/warren/internal/manager/admission"
-	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/rollout/policy"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
@@ -39,27 +38,23 @@ type update struct {
 // new images of the clients would seem to fail.
 func decide(s state.Snapshot, key string, now time.Time) (*state.Transaction, time.Time) {
 	t, busy := state.New(now), false
-	var updates []update
+	var updates []*update
+	var wake time.Time
 	for _, service := range servicesOf(s, key) {
-		if specs.IsJob(service.GetSpec()) {
-			continue
+		if !specs.IsJob(service.GetSpec()) {
+			busy = busy || service.GetRollout().GetState() == warrenv1.RolloutState_ROLLOUT_STATE_RUNNING || !settled(service)
 		}
-		busy = busy || service.GetRollout().GetState() == warrenv1.RolloutState_ROLLOUT_STATE_RUNNING || !settled(service)
 		if service.GetRemoving() || !concerns(service) {
 			continue
 		}
-		u := update{service: service, record: follow(s, service, now)}
-		u.newer = choose(s, service, u.record, now)
+		u := &update{service: service, record: follow(s, service, now)}
+		wake = times.Earlier(wake, u.choose(s, now))
 		updates = append(updates, u)
 	}
-	var next *update
-	var wake time.Time
-	if !busy {
-		next, wake = first(updates, now)
-	}
 	for _, u := range updates {
-		if next != nil && next.service == u.service {
-			install(s, t, u)
+		if !busy && u.newer != nil && calm(u.service) {
+			install(s, t, u, now)
+			busy = true
 		} else if !proto.Equal(u.record, u.service.GetImageUpdates()) {
 			state.Update(t, u.service, func(after *warrenv1.Service) {
 				after.ImageUpdates = u.record
@@ -70,8 +65,12 @@ func decide(s state.Snapshot, key string, now time.Time) (*state.Transaction, ti
 	return t, wake
 }
 
-// settled reports whether the last rollout of a service belongs to its current revision.
+// settled reports whether the last rollout of a service belongs to its current revision, or whether a job
+// has ended.
 func settled(service *warrenv1.Service) bool {
+	if specs.IsJob(service.GetSpec()) {
+		return specs.JobEnded(service)
+	}
 	return cmp.Or(service.GetRollout().GetTo(), 1) == service.GetRevision()
 }
 
@@ -82,7 +81,7 @@ func follow(s state.Snapshot, service *warrenv1.Service, now time.Time) *warrenv
 	if was := service.GetImageUpdates(); was != nil {
 		record = proto.CloneOf(was)
 	}
-	image := service.GetSpec().GetTask().GetContainer().GetImage()
+	image := imageOf(service)
 	if record.Image == image && record.Revision == service.GetRevision() {
 		return record
 	}
@@ -100,7 +99,7 @@ func follow(s state.Snapshot, service *warrenv1.Service, now time.Time) *warrenv
 
 // fail records that an image is not installed again.
 func fail(record *warrenv1.ImageUpdates, image, message string, now time.Time) {
-	if hasFailed(record, image) {
+	if failure(record, image) != nil {
 		return
 	}
 	record.Failed = append(record.Failed, &warrenv1.FailedImage{Image: image, Message: texts.Shorten(message, maxMessage), At: timestamppb.New(now)})
@@ -109,8 +108,12 @@ func fail(record *warrenv1.ImageUpdates, image, message string, now time.Time) {
 	}
 }
 
-func hasFailed(record *warrenv1.ImageUpdates, image string) bool {
-	return slices.ContainsFunc(record.GetFailed(), func(f *warrenv1.FailedImage) bool { return sameImage(f.GetImage(), image) })
+// failure returns why an image is not installed again, or nil if it has not failed.
+func failure(record *warrenv1.ImageUpdates, image string) *warrenv1.FailedImage {
+	if i := slices.IndexFunc(record.GetFailed(), func(f *warrenv1.FailedImage) bool { return sameImage(f.GetImage(), image) }); i >= 0 {
+		return record.GetFailed()[i]
+	}
+	return nil
 }
 
 // sameImage reports whether two names with digests stand for the same image with the same tag.
@@ -118,57 +121,6 @@ func sameImage(a, b string) bool {
 	nameA, digestA, _ := strings.Cut(a, "@")
 	nameB, digestB, _ := strings.Cut(b, "@")
 	return digestA == digestB && tagOf(nameA) == tagOf(nameB)
-}
-
-// choose returns the best newer image that can be installed, or nil if there is none.
-func choose(s state.Snapshot, service *warrenv1.Service, record *warrenv1.ImageUpdates, now time.Time) *warrenv1.NewerImage {
-	if record.GetCheckedImage() != service.GetSpec().GetTask().GetContainer().GetImage() {
-		return nil // the image has changed since the registry was asked
-	}
-	for _, newer := range record.GetNewer() {
-		// A rollout that a user has started can have failed before the service had automatic
-		// updates.
-		for r := range s.Revisions(service.GetMeta().GetId()) {
-			if r.GetFailure() != "" && r.GetNumber() != service.GetRevision() && sameImage(withDigest(r.GetTask().GetContainer().GetImage(), r), newer.GetImage()) {
-				fail(record, newer.GetImage(), r.GetFailure(), now)
-			}
-		}
-		if !hasFailed(record, newer.GetImage()) && existsForTasks(s, service, newer) {
-			return newer
-		}
-	}
-	return nil
-}
-
-// first returns the service that gets its newer image now, or nil. It also returns when to decide
-// again.
-func first(updates []update, now time.Time) (*update, time.Time) {
-	var wake time.Time
-	var ready []*update
-	for i := range updates {
-		u := &updates[i]
-		if u.newer == nil || !calm(u.service) {
-			continue
-		}
-		open, next := inWindow(u.service.GetSpec().GetAutoUpdate().GetWindow(), now)
-		if !open {
-			wake = times.Earlier(wake, earliest(now, next))
-			continue
-		}
-		ready = append(ready, u)
-	}
-	for _, u := range ready {
-		// Services on which others depend come first.
-		if !slices.ContainsFunc(ready, func(other *update) bool {
-			return slices.ContainsFunc(u.service.GetSpec().GetDependsOn(), func(d *warrenv1.Dependency) bool { return d.GetService() == other.service.GetSpec().GetName() })
-		}) {
-			return u, wake
-		}
-	}
-	if len(ready) > 0 { // they depend on each other
-		return ready[0], wake
-	}
-	return nil, wake
 }
 
 // calm reports whether an update of a service can start: no rollout has to end before, no user has
@@ -179,37 +131,8 @@ func calm(service *warrenv1.Service) bool {
 		(len(service.GetSpec().GetDependsOn()) == 0 || service.GetDependenciesMet())
 }
 
-// inWindow reports whether updates may start now. If not, it returns the start of the next window.
-func inWindow(window string, now time.Time) (open bool, next time.Time) {
-	all, err := specs.UpdateWindow(window)
-	switch {
-	case err != nil: // a window that only newer managers understand
-		return false, time.Time{}
-	case all == nil || all.Includes(now):
-		return true, time.Time{}
-	}
-	return false, all.Next(time.Time{}, now)
-}
-
-// existsForTasks reports whether the newer image exists for all nodes on which the service runs.
-// Publishers often push the images of some platforms hours after the others. The worker then finds
-// another digest.
-func existsForTasks(s state.Snapshot, service *warrenv1.Service, newer *warrenv1.NewerImage) bool {
-	rules, err := placement.Compile(service.GetSpec().GetPlacement())
-	if err != nil {
-		return true
-	}
-	rules = rules.ForImage(newer.GetPlatforms())
-	for t := range s.TasksByService(service.GetMeta().GetId()) {
-		if n := s.Node(t.GetNodeId()); n != nil && t.GetDesired() == warrenv1.DesiredState_DESIRED_STATE_RUNNING && !rules.OnPlatform(n) {
-			return false
-		}
-	}
-	return true
-}
-
 // install gives a service its newer image.
-func install(s state.Snapshot, t *state.Transaction, u update) {
+func install(s state.Snapshot, t *state.Transaction, u *update, now time.Time) {
 	current := s.Revision(u.service.GetMeta().GetId(), u.service.GetRevision())
 	state.Update(t, u.service, func(after *warrenv1.Service) {
 		after.Spec = proto.CloneOf(after.GetSpec())
@@ -218,21 +141,23 @@ func install(s state.Snapshot, t *state.Transaction, u update) {
 		admission.Revise(s, t, u.service, after, admission.Image{
 			Platforms: u.newer.GetPlatforms(),
 			RightsOf:  cmp.Or(current.GetRightsOf(), current.GetWrittenBy()),
-			Chosen:    cmp.Or(current.GetChosenImage(), u.service.GetSpec().GetTask().GetContainer().GetImage()),
+			Chosen:    cmp.Or(current.GetChosenImage(), imageOf(u.service)),
 		})
-		u.record.Image, u.record.Revision, u.record.Newer = u.newer.GetImage(), after.GetRevision(), nil
+		u.record.Image, u.record.CheckedImage, u.record.Revision = u.newer.GetImage(), u.newer.GetImage(), after.GetRevision()
+		// Better images that had to wait keep their age.
+		u.record.Current, u.record.Newer, u.record.OutdatedSince = u.newer, u.record.Newer[:slices.Index(u.record.Newer, u.newer)], nil
+		if len(u.record.Newer) > 0 {
+			u.record.OutdatedSince = timestamppb.New(now)
+		}
 		after.ImageUpdates = u.record
 	})
 }
 
-// tagOf returns the tag of an image, or an empty string if it has none.
-func tagOf(image string) string {
-	name, _, _ := strings.Cut(image, "@")
-	if colon := strings.LastIndexByte(name, ':'); colon > strings.LastIndexByte(name, '/') {
-		return name[colon+1:]
-	}
-	return ""
+func imageOf(service *warrenv1.Service) string {
+	return service.GetSpec().GetTask().GetContainer().GetImage()
 }
+
+func tagOf(image string) string { return cmp.Or(imagetag.Of(image), "latest") }
 
 // withDigest returns the image of a revision with its digest.
 func withDigest(image string, r *warrenv1.Revision) string {

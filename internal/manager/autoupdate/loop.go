@@ -3,6 +3,7 @@ package autoupdate
 import (
 	"cmp"
 	"iter"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,7 +17,7 @@ import (
 var declaration = loop.Declaration{
 	Name:    "autoupdate",
 	Decides: "when a service with automatic updates gets a newer image, and which images it does not get again",
-	Inputs:  []statev1.Table{statev1.Table_TABLE_SERVICE},
+	Inputs:  []statev1.Table{statev1.Table_TABLE_SERVICE, statev1.Table_TABLE_TASK},
 	Outputs: []loop.Output{
 		{Table: statev1.Table_TABLE_SERVICE, Update: []string{
 			"image_updates", "written_at",
@@ -30,7 +31,8 @@ var declaration = loop.Declaration{
 
 // New returns the control loop.
 func New() loop.Loop {
-	return &loop.Keyed{Declaration: declaration, All: all, Affected: affected, DecideOne: decide}
+	d := new(dependents)
+	return &loop.Keyed{Declaration: declaration, All: d.all, Affected: d.affected, DecideOne: decide}
 }
 
 // The services of a stack are updated one after the other, so the loop decides about all of them
@@ -44,7 +46,26 @@ func keyOf(service *warrenv1.Service) string {
 	return service.GetMeta().GetId()
 }
 
-func all(s state.Snapshot) iter.Seq[string] {
+// dependents contains, by their ids, the services with automatic updates and depends_on.
+type dependents map[string]*warrenv1.Service
+
+func (d *dependents) load(s state.Snapshot) {
+	*d = dependents{}
+	for service := range s.Services() {
+		d.set(service.GetMeta().GetId(), service)
+	}
+}
+
+func (d *dependents) set(id string, service *warrenv1.Service) {
+	if concerns(service) && len(service.GetSpec().GetDependsOn()) > 0 {
+		(*d)[id] = service
+	} else {
+		delete(*d, id)
+	}
+}
+
+func (d *dependents) all(s state.Snapshot) iter.Seq[string] {
+	d.load(s)
 	return func(yield func(string) bool) {
 		for service := range s.Services() {
 			if concerns(service) && !yield(keyOf(service)) {
@@ -57,14 +78,34 @@ func all(s state.Snapshot) iter.Seq[string] {
 // concerns reports whether the loop has anything to decide about a service.
 func concerns(service *warrenv1.Service) bool { return specs.AutoUpdates(service.GetSpec()) != 0 }
 
-func affected(_ state.Snapshot, c state.Change) iter.Seq[string] {
-	return func(yield func(string) bool) {
-		if service, ok := cmp.Or(c.After, c.Before).(*warrenv1.Service); ok {
-			if key := keyOf(service); concerns(service) || strings.HasPrefix(key, stackPrefix) {
-				yield(key)
+func (d *dependents) affected(s state.Snapshot, c state.Change) iter.Seq[string] {
+	if *d == nil {
+		d.load(s)
+	}
+	var keys []string
+	switch o := cmp.Or(c.After, c.Before).(type) {
+	case *warrenv1.Service:
+		after, _ := c.After.(*warrenv1.Service)
+		d.set(o.GetMeta().GetId(), after)
+		if key := keyOf(o); concerns(o) || strings.HasPrefix(key, stackPrefix) {
+			keys = append(keys, key)
+		}
+		isChanged := func(p specs.Prerequisite) bool { return p.Service.GetMeta().GetId() == o.GetMeta().GetId() }
+		for _, service := range *d {
+			if after == nil || after.GetRemoving() || slices.ContainsFunc(specs.Prerequisites(service, s.ServiceByName), isChanged) {
+				keys = append(keys, keyOf(service))
+			}
+		}
+	case *warrenv1.Task: // its service may meet a condition now
+		isChanged := func(on *warrenv1.Dependency) bool { return on.GetService() == o.GetServiceName() }
+		for _, service := range *d {
+			if len(service.GetImageUpdates().GetNewer()) > 0 && slices.ContainsFunc(service.GetSpec().GetDependsOn(), isChanged) {
+				keys = append(keys, keyOf(service))
 			}
 		}
 	}
+	slices.Sort(keys)
+	return slices.Values(keys)
 }
 
 // servicesOf returns the services that a key stands for, ordered by id. It returns nil if none of

@@ -4,84 +4,57 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
+	"maps"
 	"sync"
 	"time"
 
-	"github.com/distribution/reference"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/imagetag"
-	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/registryclient"
 	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 const (
 	// interval is the time between two checks of an image.
 	interval = 15 * time.Minute
-	// downTime is how long a registry is not asked again after it has not answered. Without it, a
-	// registry that is down would delay the check of each of its images.
+	// downTime is how long a question is not asked again after it has failed.
 	downTime = time.Minute
-	// limitedTime is the same for a registry that limits the number of requests, if it does not say
-	// a time itself.
+	// limitedTime is how long a registry is not asked that limits the number of requests, if it does
+	// not say a time itself.
 	limitedTime = 15 * time.Minute
 	// longestPause limits the time that a registry can ask for.
 	longestPause = 24 * time.Hour
-	// keepTime is how long the answers about an image are remembered that no service has any more.
+	// keepTime is how long answers are remembered that no service needs any more.
 	keepTime = 24 * time.Hour
+	// atOnce is the number of repositories about which one registry is asked at the same time.
+	atOnce = 8
 )
+
+// errUnfinished means that the time for an answer was over before the registry had answered.
+var errUnfinished = errors.New("the registry has not answered yet: run the command again")
 
 // Checker asks registries for newer images, and remembers the answers. Create it with NewChecker.
 type Checker struct {
 	logins registryclient.Logins
 
-	mu         sync.Mutex
-	images     map[string]*check  // by the image's name with its tag
-	registries map[string]host    // by name
-	builds     map[string]details // by the image's name with its digest
+	mu           sync.Mutex
+	repositories map[string]*repository // by their full names
+	hosts        map[string]*host       // by the names of the registries
 }
 
 // NewChecker returns a Checker that uses the given logins.
 func NewChecker(logins registryclient.Logins) *Checker {
-	return &Checker{logins: logins, images: map[string]*check{}, registries: map[string]host{}, builds: map[string]details{}}
-}
-
-// check is what a registry has answered about an image.
-type check struct {
-	asking chan struct{} // has one element while a goroutine asks the registry
-
-	// The lock of the Checker protects these fields.
-	tried time.Time // the last attempt, also if it failed
-	found *found    // nil before the first answer
-	err   error     // of the last attempt
-}
-
-// found contains the images that an image with a tag can be updated to.
-type found struct {
-	at time.Time
-	// images has one entry for each level that allows another image than the levels before it. The
-	// first one is the image that the tag itself names; its digest is empty if the tag does not
-	// exist any more.
-	images []candidate
-}
-
-type candidate struct {
-	level       warrenv1.AutoUpdateLevel
-	tag, digest string
-}
-
-// details are the build of an image, and when the checker found the image.
-type details struct {
-	registryclient.Build
-	known           bool
-	foundAt, usedAt time.Time
+	return &Checker{logins: logins, repositories: map[string]*repository{}, hosts: map[string]*host{}}
 }
 
 // host is what is known about a registry.
 type host struct {
-	// The registry is not asked until this time. err is the reason.
+	asking chan struct{} // has one element for each open visit that has sent a request
+
+	// The lock of the Checker protects these fields. The registry is not asked until the time `until`,
+	// because it limits requests or is down. err is the reason.
 	until time.Time
 	err   error
 	// scarce is set if the registry permits few more pulls. Nodes then need them more than this
@@ -89,192 +62,194 @@ type host struct {
 	scarce bool
 }
 
-// levels are the levels of automatic updates that allow another tag.
-var levels = []struct {
-	level   warrenv1.AutoUpdateLevel
-	version imagetag.Level
-}{
-	{warrenv1.AutoUpdateLevel_AUTO_UPDATE_LEVEL_PATCH, imagetag.Patch},
-	{warrenv1.AutoUpdateLevel_AUTO_UPDATE_LEVEL_MINOR, imagetag.Minor},
+// repository is what a registry has answered about the images with one name.
+type repository struct {
+	visited chan struct{} // has one element during a visit, which may then use the answers
+	usedAt  time.Time     // protected by the lock of the Checker
+
+	tags    answer[[]string]
+	digests map[string]*answer[string] // by tag; the value is empty if there is no such tag
+	exist   map[string]*answer[bool]   // by digest
+	builds  map[string]*details        // by digest
 }
 
-// An image is the name of an image, as users write it.
-type image struct{ name, tag, digest string }
-
-// parseImage returns false if the image has no tag but a digest, so that there can be no newer
-// image.
-func parseImage(text string) (i image, ok bool) {
-	name, digest, digested := strings.Cut(text, "@")
-	i = image{name, "latest", digest}
-	if colon := strings.LastIndexByte(name, ':'); colon > strings.LastIndexByte(name, '/') {
-		i.name, i.tag = name[:colon], name[colon+1:]
-	} else if digested {
-		return i, false
-	}
-	_, err := reference.ParseNormalizedNamed(i.tagged())
-	return i, err == nil
+// answer is the answer to one question.
+type answer[T any] struct {
+	value T
+	at    time.Time // of the value; zero if the registry has never answered
+	tried time.Time // the last attempt
+	err   error     // of the last attempt
 }
 
-func imageOf(service *warrenv1.Service) (image, bool) {
-	return parseImage(service.GetSpec().GetTask().GetContainer().GetImage())
+// details are the build of an image, and when the checker found the image.
+type details struct {
+	answer[registryclient.Build]
+	foundAt, usedAt time.Time
 }
 
-func (i image) tagged() string { return i.name + ":" + i.tag }
+// visit answers the questions of one check, from memory or from the registry. It implements source.
+type visit struct {
+	*repository
+	checker *Checker
+	host    *host
+	name    string
+	// notBefore is the time of the oldest answer that counts as current.
+	notBefore time.Time
 
-// as returns the name of a newer image, with its tag and digest.
-func (i image) as(newer candidate) string { return i.name + ":" + newer.tag + "@" + newer.digest }
-
-// key returns the image with the tag, in the same form for nginx and docker.io/library/nginx.
-func (i image) key() string {
-	named, err := reference.ParseNormalizedNamed(i.tagged())
-	if err != nil { // parseImage has checked it
-		return i.tagged()
-	}
-	return named.String()
+	client *registryclient.Repository // nil before the first request
+	failed error                      // a request has failed, so the visit sends no more
+	oldest time.Time                  // of the digests that it has returned
 }
 
-// check returns what the registry has answered about an image with a tag. It asks the registry if
-// the last answer is older than maxAge. If the registry does not answer, check returns an error,
-// and the earlier answer if there is one.
-func (c *Checker) check(ctx context.Context, of image, maxAge time.Duration) (*found, error) {
+// visit waits until no other check uses the repository of an image. The caller must close the result.
+func (c *Checker) visit(ctx context.Context, name string, notBefore time.Time) (*visit, error) {
+	key, registry := specs.ImageRepository(name), specs.ImageRegistry(name)
 	c.mu.Lock()
-	entry := c.images[of.key()]
-	if entry == nil {
-		entry = &check{asking: make(chan struct{}, 1)}
-		c.images[of.key()] = entry
+	maps.DeleteFunc(c.repositories, func(_ string, r *repository) bool { return time.Since(r.usedAt) > keepTime })
+	if c.repositories[key] == nil {
+		c.repositories[key] = &repository{
+			visited: make(chan struct{}, 1),
+			digests: map[string]*answer[string]{}, exist: map[string]*answer[bool]{}, builds: map[string]*details{},
+		}
 	}
+	if c.hosts[registry] == nil {
+		c.hosts[registry] = &host{asking: make(chan struct{}, atOnce)}
+	}
+	v := &visit{repository: c.repositories[key], checker: c, host: c.hosts[registry], name: name, notBefore: notBefore}
+	v.usedAt = time.Now()
 	c.mu.Unlock()
 	select {
-	case entry.asking <- struct{}{}:
-		defer func() { <-entry.asking }()
+	case v.visited <- struct{}{}:
+		return v, nil
 	case <-ctx.Done():
 		return nil, errUnfinished
 	}
+}
 
-	registry, now := specs.ImageRegistry(of.name), time.Now()
-	c.mu.Lock()
-	last, err, age, at := entry.found, entry.err, now.Sub(entry.tried), c.registries[registry]
-	if err != nil {
-		maxAge = min(maxAge, downTime)
+func (v *visit) close() {
+	if v.client != nil {
+		v.client.Close()
+		<-v.host.asking
 	}
-	switch {
-	case !entry.tried.IsZero() && age < maxAge:
-		c.mu.Unlock()
-		return last, err
-	case now.Before(at.until):
-		entry.tried, entry.err = now, at.err
-		c.mu.Unlock()
-		return last, at.err
-	}
-	c.mu.Unlock()
+	maps.DeleteFunc(v.digests, func(_ string, a *answer[string]) bool { return time.Since(a.tried) > keepTime })
+	maps.DeleteFunc(v.exist, func(_ string, a *answer[bool]) bool { return time.Since(a.tried) > keepTime })
+	maps.DeleteFunc(v.builds, func(_ string, d *details) bool { return time.Since(d.usedAt) > keepTime })
+	<-v.visited
+}
 
-	limits := new(registryclient.Limits)
-	answer, err := c.ask(ctx, of, limits)
+// entry returns the value of a key, and creates it if it is missing.
+func entry[T any](all map[string]*T, key string) *T {
+	if all[key] == nil {
+		all[key] = new(T)
+	}
+	return all[key]
+}
+
+// get returns the answer to a question. It asks the registry if the remembered answer is too old. If
+// this fails, get returns an error, and the earlier answer if there is one.
+func (a *answer[T]) get(ctx context.Context, v *visit, ask func() (T, error)) (T, error) {
+	now := time.Now()
+	if !a.tried.IsZero() && !a.tried.Before(v.notBefore) && (a.err == nil || now.Sub(a.tried) < downTime) {
+		return a.value, a.err
+	}
+	if err := v.connect(ctx); err != nil {
+		return a.value, err
+	}
+	value, err := ask()
 	if ctx.Err() != nil {
-		return last, errUnfinished // the time of the caller is over, which says nothing about the registry
+		return a.value, errUnfinished // the time of the caller is over, which says nothing about the registry
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	entry.tried, entry.err = now, err
-	if err == nil {
-		answer.at = now
-		entry.found = answer
+	v.learn(err)
+	if a.tried, a.err = now, err; err == nil {
+		a.value, a.at = value, now
 	}
-	c.registries[registry] = hostAfter(err, limits, now)
-	return entry.found, err
+	return a.value, err
 }
 
-// errUnfinished means that the time for an answer was over before the registry had answered.
-var errUnfinished = errors.New("the registry is still being asked: run the command again")
-
-// hostAfter returns what is known about a registry after a request with the given result.
-func hostAfter(err error, limits *registryclient.Limits, now time.Time) host {
-	switch {
-	case err == nil, errors.Is(err, registryclient.ErrNotFound), errors.Is(err, registryclient.ErrDenied):
-		return host{scarce: limits.Scarce()}
-	case errors.Is(err, registryclient.ErrLimited):
-		return host{until: now.Add(min(cmp.Or(max(limits.RetryAfter(), 0), limitedTime), longestPause)), err: err, scarce: true}
-	default:
-		return host{until: now.Add(downTime), err: err}
+// connect prepares a request, or returns why none may be sent.
+func (v *visit) connect(ctx context.Context) error {
+	if v.failed != nil {
+		return v.failed
 	}
-}
-
-// ask asks the registry for the current digest of an image's tag, and for tags with newer versions.
-func (c *Checker) ask(ctx context.Context, of image, limits *registryclient.Limits) (*found, error) {
-	digest, err := registryclient.Digest(ctx, of.tagged(), c.logins, limits)
-	if err != nil && !errors.Is(err, registryclient.ErrNotFound) {
-		return nil, err
-	}
-	answer := &found{images: []candidate{{warrenv1.AutoUpdateLevel_AUTO_UPDATE_LEVEL_TAG, of.tag, digest}}}
-	if !imagetag.HasVersion(of.tag) {
-		return answer, err
-	}
-	tags, err := registryclient.Tags(ctx, of.name, c.logins, limits)
-	if err != nil {
-		return nil, err
-	}
-	before := of.tag
-	for _, l := range levels {
-		newest := imagetag.Newest(of.tag, tags, l.version)
-		if newest == "" || newest == before {
-			continue
-		}
-		before = newest
-		digest, err := registryclient.Digest(ctx, of.name+":"+newest, c.logins, limits)
-		if errors.Is(err, registryclient.ErrNotFound) { // deleted meanwhile
-			continue
-		}
+	if v.client == nil {
+		client, err := registryclient.Open(v.name, v.checker.logins)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		answer.images = append(answer.images, candidate{l.level, newest, digest})
+		select {
+		case v.host.asking <- struct{}{}:
+			v.client = client
+		case <-ctx.Done():
+			return errUnfinished
+		}
 	}
-	return answer, nil
+	v.checker.mu.Lock()
+	defer v.checker.mu.Unlock()
+	if time.Now().Before(v.host.until) {
+		return v.host.err
+	}
+	return nil
 }
 
-// describe returns an image that was found, with its build. It asks the registry for the build only
-// once, and only if the registry permits enough pulls or if `needed` is set.
-func (c *Checker) describe(ctx context.Context, s state.Snapshot, name string, needed bool) (*warrenv1.NewerImage, error) {
-	if image := describePushed(s, name); image != nil {
-		return image, nil
+// learn records what the result of a request says about the whole registry. An error of one
+// repository says nothing about the others.
+func (v *visit) learn(err error) {
+	limits := &v.client.Limits
+	v.checker.mu.Lock()
+	defer v.checker.mu.Unlock()
+	switch {
+	case errors.Is(err, registryclient.ErrLimited):
+		pause := min(cmp.Or(max(limits.RetryAfter(), 0), limitedTime), longestPause)
+		v.host.until, v.host.err, v.host.scarce = time.Now().Add(pause), err, true
+	case err != nil && !limits.Answered(): // otherwise each repository would wait for its own timeout
+		v.host.until, v.host.err = time.Now().Add(downTime), err
+	case err == nil:
+		v.host.scarce = limits.Scarce()
 	}
-	c.mu.Lock()
-	d, seen := c.builds[name]
+}
+
+func (v *visit) digest(ctx context.Context, tag string) (string, error) {
+	a := entry(v.digests, tag)
+	digest, err := a.get(ctx, v, func() (string, error) {
+		digest, err := v.client.Digest(ctx, tag)
+		if errors.Is(err, registryclient.ErrNotFound) {
+			return "", nil
+		}
+		return digest, err
+	})
+	v.failed, v.oldest = cmp.Or(v.failed, err), times.Earlier(v.oldest, a.at)
+	return digest, err
+}
+
+func (v *visit) list(ctx context.Context) ([]string, error) {
+	return v.tags.get(ctx, v, func() ([]string, error) { return v.client.Tags(ctx) })
+}
+
+func (v *visit) has(ctx context.Context, digest string) (bool, error) {
+	has, err := entry(v.exist, digest).get(ctx, v, func() (bool, error) { return v.client.Has(ctx, digest) })
+	v.failed = cmp.Or(v.failed, err)
+	return has, err
+}
+
+// describe asks the registry only once for each digest, and only if the registry permits enough
+// pulls or if `needed` is set.
+func (v *visit) describe(ctx context.Context, of image, needed bool) (_ *warrenv1.NewerImage, err error) {
+	d := entry(v.builds, of.digest)
 	d.usedAt = time.Now()
-	if !seen {
-		d.foundAt = d.usedAt
+	d.foundAt = times.Earlier(d.foundAt, d.usedAt)
+	v.checker.mu.Lock()
+	scarce := v.host.scarce
+	v.checker.mu.Unlock()
+	if d.at.IsZero() && (needed || !scarce) {
+		_, err = d.get(ctx, v, func() (registryclient.Build, error) { return v.client.Describe(ctx, of.digest) })
 	}
-	c.builds[name] = d
-	scarce := c.registries[specs.ImageRegistry(name)].scarce
-	c.mu.Unlock()
-	var err error
-	if !d.known && (needed || !scarce) {
-		if d.Build, err = registryclient.Describe(ctx, name, c.logins); err == nil {
-			d.known = true
-			c.mu.Lock()
-			c.builds[name] = d
-			c.mu.Unlock()
-		}
+	described := &warrenv1.NewerImage{
+		Image: of.String(), Platforms: d.value.Platforms, PlatformDigests: d.value.Manifests, FoundAt: timestamppb.New(d.foundAt),
 	}
-	newer := &warrenv1.NewerImage{Image: name, Platforms: d.Platforms, FoundAt: timestamppb.New(d.foundAt)}
-	if !d.At.IsZero() {
-		newer.BuiltAt = timestamppb.New(d.At)
+	if !d.value.At.IsZero() {
+		described.BuiltAt = timestamppb.New(d.value.At)
 	}
-	return newer, err
+	return described, err
 }
 
-// forget removes the answers about images that were not needed for a long time.
-func (c *Checker) forget() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for name, entry := range c.images {
-		if len(entry.asking) == 0 && time.Since(entry.tried) > keepTime {
-			delete(c.images, name)
-		}
-	}
-	for name, d := range c.builds {
-		if time.Since(d.usedAt) > keepTime {
-			delete(c.builds, name)
-		}
-	}
-}
+func (v *visit) answeredAt() time.Time { return v.oldest }

@@ -3,13 +3,14 @@ package newerimages
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
-	"github.com/distribution/reference"
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/imagetag"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/registryclient"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -19,8 +20,6 @@ const (
 	listTime = 20 * time.Second
 	// recent is the age up to which an answer counts as current for a user.
 	recent = 10 * time.Minute
-	// atOnce is the number of images for which registries are asked at the same time.
-	atOnce = 8
 )
 
 // List returns for each of the given services whether there are newer images. It asks the
@@ -29,86 +28,53 @@ func (c *Checker) List(ctx context.Context, s state.Snapshot, services []*warren
 	ctx, cancel := context.WithTimeout(ctx, listTime)
 	defer cancel()
 	all := make([]*warrenv1.ServiceImage, len(services))
-	var asking errgroup.Group
-	asking.SetLimit(atOnce)
+	var asking sync.WaitGroup
 	for i, service := range services {
-		asking.Go(func() error {
-			all[i] = c.listOne(ctx, s, service)
-			return nil
-		})
+		asking.Go(func() { all[i] = c.listOne(ctx, s, service) })
 	}
-	_ = asking.Wait() // the errors are in the entries
+	asking.Wait()
 	return all
 }
 
 func (c *Checker) listOne(ctx context.Context, s state.Snapshot, service *warrenv1.Service) *warrenv1.ServiceImage {
 	entry := &warrenv1.ServiceImage{Service: service.GetSpec().GetName(), AutoUpdate: service.GetSpec().GetAutoUpdate()}
-	image, ok := imageOf(service)
+	of, ok := imageOf(s, service)
 	if !ok {
-		entry.Image = service.GetSpec().GetTask().GetContainer().GetImage()
-		entry.Problem = "the image has a digest and no tag, so there is no newer one"
+		entry.Image, entry.Problem, entry.Partial = specImage(service), "the image has a digest and no tag, so there is no newer one", true
 		return entry
 	}
-	entry.Image = familiar(image.tagged())
-	answer := pushed(s, service, image)
-	if answer == nil {
-		var err error
-		if answer, err = c.check(ctx, image, recent); err != nil {
-			entry.Problem = err.Error()
-		}
-	}
-	if answer == nil {
-		return entry
-	}
-	entry.CheckedAt = timestamppb.New(answer.at)
-	for _, newer := range answer.newerThan(s, service, warrenv1.AutoUpdateLevel_AUTO_UPDATE_LEVEL_MINOR) {
-		described, _ := c.describe(ctx, s, image.as(newer), false) // without the build, the entry is still useful
-		entry.Newer = append(entry.Newer, described)
-		for _, failed := range service.GetImageUpdates().GetFailed() {
-			if failed.GetImage() == described.GetImage() {
-				entry.Failed = append(entry.Failed, failed)
-			}
-		}
-	}
+	r := c.examine(ctx, examination{
+		state: s, service: service, of: of, level: warrenv1.AutoUpdateLevel_AUTO_UPDATE_LEVEL_MINOR, notBefore: time.Now().Add(-recent),
+	})
+	entry.Image, entry.Newer, entry.Skipped = familiar(of.tagged()), r.newer, r.skipped
+	entry.OtherTags = imagetag.Others(of.tag, r.tags)
 	slices.Reverse(entry.Newer) // the smallest change first
+	if !r.at.IsZero() {
+		entry.CheckedAt = timestamppb.New(r.at)
+	}
+	switch {
+	case r.err != nil:
+		entry.Problem = r.err.Error()
+	case r.missing && len(r.newer) == 0:
+		entry.Problem, entry.CheckedAt = registryclient.ErrNotFound.Error(), nil
+	case r.listErr != nil:
+		entry.Problem, entry.Partial = "only this tag was checked, because the list of tags cannot be used: "+r.listErr.Error(), true
+	case imagetag.Opaque(of.tag):
+		entry.Problem, entry.Partial = "only this tag was checked, because it cannot be compared with other tags", true
+	}
+	for _, failed := range service.GetImageUpdates().GetFailed() {
+		if slices.ContainsFunc(r.newer, func(n *warrenv1.NewerImage) bool { return n.GetImage() == failed.GetImage() }) {
+			entry.Failed = append(entry.Failed, failed)
+		}
+	}
+	if obstacles := specs.UpdateObstacles(service); len(obstacles) > 0 {
+		entry.Obstacle = obstacles[0]
+	}
 	return entry
 }
 
-// newerThan returns the images that a service can be updated to, best first. It leaves out those
-// that the level does not allow.
-func (f *found) newerThan(s state.Snapshot, service *warrenv1.Service, level warrenv1.AutoUpdateLevel) (newer []candidate) {
-	current := currentDigest(s, service)
-	for _, image := range slices.Backward(f.images) {
-		switch {
-		case image.level > level, image.digest == "", image.digest == current:
-		case image.level == warrenv1.AutoUpdateLevel_AUTO_UPDATE_LEVEL_TAG && current == "": // not known yet
-		default:
-			newer = append(newer, image)
-		}
-	}
-	return newer
-}
-
-// currentDigest returns the digest of the image that a service runs, or an empty string if it is
-// not known.
-func currentDigest(s state.Snapshot, service *warrenv1.Service) string {
-	if image, _ := imageOf(service); image.digest != "" {
-		return image.digest
-	}
-	return s.Revision(service.GetMeta().GetId(), service.GetRevision()).GetImageDigest()
-}
-
-// familiar returns the name of an image as users write it: nginx:1.27 instead of
-// docker.io/library/nginx:1.27.
-func familiar(image string) string {
-	named, err := reference.ParseNormalizedNamed(image)
-	if err != nil {
-		return image
-	}
-	return reference.FamiliarString(named)
-}
-
-// Checked reports whether List is useful for a service. Jobs do not receive updates.
+// Checked reports whether List is useful for a service. A job keeps its image, unless it has automatic
+// updates.
 func Checked(service *warrenv1.Service) bool {
-	return !service.GetRemoving() && !specs.IsJob(service.GetSpec())
+	return !service.GetRemoving() && (!specs.IsJob(service.GetSpec()) || specs.AutoUpdates(service.GetSpec()) != 0)
 }

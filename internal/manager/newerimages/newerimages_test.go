@@ -3,8 +3,6 @@ package newerimages
 import (
 	"context"
 	"errors"
-	"io"
-	"log"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -12,12 +10,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
-	"github.com/google/go-containerregistry/pkg/registry"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/random"
@@ -37,8 +35,9 @@ var built = time.Date(2026, 12, 1, 10, 0, 0, 0, time.UTC)
 
 // A hub is a registry on this machine that records all requests.
 type hub struct {
-	t    *testing.T
-	host string
+	t      *testing.T
+	host   string
+	images http.Handler
 
 	mu       sync.Mutex
 	requests []string
@@ -49,8 +48,7 @@ type hub struct {
 
 func newHub(t *testing.T) *hub {
 	t.Helper()
-	h := &hub{t: t}
-	images := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
+	h := &hub{t: t, images: realRegistry(t)}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.mu.Lock()
 		h.requests = append(h.requests, r.Method+" "+r.URL.Path)
@@ -61,7 +59,7 @@ func newHub(t *testing.T) *hub {
 			refuse(w, r)
 			return
 		}
-		images.ServeHTTP(w, r)
+		h.images.ServeHTTP(w, r)
 	}))
 	t.Cleanup(server.Close)
 	h.host = strings.TrimPrefix(server.URL, "http://")
@@ -71,9 +69,14 @@ func newHub(t *testing.T) *hub {
 // push pushes a new image with the given tags, and returns its digest.
 func (h *hub) push(tags ...string) string {
 	h.t.Helper()
+	return h.pushBuilt(built, tags...)
+}
+
+func (h *hub) pushBuilt(at time.Time, tags ...string) string {
+	h.t.Helper()
 	image, err := random.Image(64, 1)
 	if err == nil {
-		image, err = mutate.CreatedAt(image, v1.Time{Time: built})
+		image, err = mutate.CreatedAt(image, v1.Time{Time: at})
 	}
 	if err == nil {
 		config, _ := image.ConfigFile()
@@ -201,10 +204,10 @@ func TestRegistryNotAskedWhileItLimitsRequests(t *testing.T) {
 	if got := list(t, c, running(h.host+"/app:2@"+old)); got.GetProblem() != "the registry limits the number of requests" || len(h.asked()) > 0 {
 		t.Errorf("another image was asked for: %v", got)
 	}
-	if until := time.Until(c.registries[h.host].until); until < time.Hour || until > 2*time.Hour {
+	if until := time.Until(c.hosts[h.host].until); until < time.Hour || until > 2*time.Hour {
 		t.Errorf("the next request is sent in %v", until)
 	}
-	c.images[h.host+"/app:3"].tried = time.Now().Add(-time.Hour)
+	c.repositories[h.host+"/app"].digests["3"].tried = time.Now().Add(-time.Hour)
 	if got := list(t, c, running(h.host+"/app:3@"+old)); got.GetProblem() == "" || got.GetCheckedAt() == nil {
 		t.Errorf("the earlier answer is missing: %v", got)
 	}
@@ -220,12 +223,11 @@ func TestImageWithoutTagHasNoNewerImage(t *testing.T) {
 // busy is a proposer that refuses the first write, as if the service had changed at the same time.
 type busy struct {
 	*statetest.Proposer
-	refused bool
+	refused atomic.Bool
 }
 
 func (b *busy) Propose(ctx context.Context, transactions ...*state.Transaction) ([]error, error) {
-	if !b.refused {
-		b.refused = true
+	if !b.refused.Swap(true) {
 		return []error{errors.New("the service has changed")}, nil
 	}
 	return b.Proposer.Propose(ctx, transactions...)
@@ -313,15 +315,14 @@ func TestChecksOfNewLeaderAreSpread(t *testing.T) {
 		service.Meta.Id, service.Spec.Name = image[17:22], image[17:22]
 		objects = append(objects, service)
 	}
-	w := &Worker{Checker: NewChecker(anonymous)}
 	s, now := statetest.New(t, objects...).Snapshot(), time.Now()
-	if due, next := w.due(s, now); len(due) > 0 || next.Before(now) || next.After(now.Add(interval)) {
+	if due, next := new(Worker).due(s, now); len(due) > 0 || next.Before(now) || next.After(now.Add(interval)) {
 		t.Errorf("%d images are due at once, and the next one in %v", len(due), next.Sub(now))
 	}
-	if due, _ := w.due(s, now.Add(-interval/2)); len(due) < 30 || len(due) > 70 {
+	if due, _ := new(Worker).due(s, now.Add(-interval/2)); len(due) < 30 || len(due) > 70 {
 		t.Errorf("%d of 100 images are due after half of the interval", len(due))
 	}
-	if due, _ := w.due(s, now.Add(-interval)); len(due) != 100 {
+	if due, _ := new(Worker).due(s, now.Add(-interval)); len(due) != 100 {
 		t.Errorf("%d of 100 images are due after the interval", len(due))
 	}
 }

@@ -1,9 +1,10 @@
 package newerimages
 
 import (
-	"strings"
-
-	"google.golang.org/protobuf/types/known/timestamppb"
+	"context"
+	"maps"
+	"slices"
+	"time"
 
 	"github.com/cuemby/warren/internal/imagetag"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -11,41 +12,44 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// pushed returns what the state says about the image of a service that users have pushed to the cluster, or
-// nil if the name belongs to a registry.
-func pushed(s state.Snapshot, service *warrenv1.Service, of image) *found {
+// pushed contains the images with one name that users have pushed to the cluster, by their tags. It
+// implements source.
+type pushed map[string]*warrenv1.Image
+
+// pushedFor returns the pushed images of a service, or nil if its image belongs to a registry.
+func pushedFor(s state.Snapshot, service *warrenv1.Service, of image) pushed {
 	current := s.PushedFor(service.GetSpec().GetLabels()[specs.StackLabel], of.tagged())
 	if current == nil {
 		return nil
 	}
-	answer := &found{at: current.GetPushedAt().AsTime(), images: []candidate{{warrenv1.AutoUpdateLevel_AUTO_UPDATE_LEVEL_TAG, of.tag, current.GetDigest()}}}
-	if !imagetag.HasVersion(of.tag) {
-		return answer
-	}
-	digests, tags := map[string]string{}, []string{}
+	all := pushed{}
 	for other := range s.ImagesIn(specs.ImageRepository(current.GetMeta().GetId())) {
-		if other.GetStack() != current.GetStack() {
-			continue
-		}
-		tag := other.GetMeta().GetId()[strings.LastIndexByte(other.GetMeta().GetId(), ':')+1:]
-		digests[tag], tags = other.GetDigest(), append(tags, tag)
-	}
-	before := of.tag
-	for _, l := range levels {
-		if newest := imagetag.Newest(of.tag, tags, l.version); newest != "" && newest != before {
-			before = newest
-			answer.images = append(answer.images, candidate{l.level, newest, digests[newest]})
+		if other.GetStack() == current.GetStack() {
+			all[imagetag.Of(other.GetMeta().GetId())] = other
 		}
 	}
-	return answer
+	return all
 }
 
-// describePushed returns a pushed image, or nil if users have not pushed it.
-func describePushed(s state.Snapshot, name string) *warrenv1.NewerImage {
-	tagged, digest, _ := strings.Cut(name, "@")
-	image := s.PushedAs(tagged)
-	if image.GetDigest() != digest {
-		return nil
+func (p pushed) digest(_ context.Context, tag string) (string, error) { return p[tag].GetDigest(), nil }
+
+func (p pushed) list(context.Context) ([]string, error) { return slices.Sorted(maps.Keys(p)), nil }
+
+func (p pushed) has(_ context.Context, digest string) (bool, error) {
+	for _, image := range p {
+		if image.GetDigest() == digest {
+			return true, nil
+		}
 	}
-	return &warrenv1.NewerImage{Image: name, Platforms: image.GetPlatforms(), FoundAt: timestamppb.New(image.GetPushedAt().AsTime()), BuiltAt: image.GetPushedAt()}
+	return false, nil
 }
+
+func (p pushed) describe(_ context.Context, of image, _ bool) (*warrenv1.NewerImage, error) {
+	described := &warrenv1.NewerImage{Image: of.String()}
+	if image := p[of.tag]; image.GetDigest() == of.digest {
+		described.Platforms, described.FoundAt, described.BuiltAt = image.GetPlatforms(), image.GetPushedAt(), image.GetPushedAt()
+	}
+	return described, nil
+}
+
+func (p pushed) answeredAt() time.Time { return time.Now() }

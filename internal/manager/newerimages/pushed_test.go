@@ -1,10 +1,8 @@
 package newerimages
 
 import (
-	"log/slog"
 	"slices"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -29,15 +27,10 @@ func TestNewerPushedImages(t *testing.T) {
 	if !slices.Equal(names(entry.GetNewer()), want) || entry.GetProblem() != "" || !entry.GetNewer()[0].GetBuiltAt().AsTime().Equal(built) {
 		t.Errorf("got %v, want %v", entry, want)
 	}
-	w := &Worker{Checker: c, Logger: slog.New(slog.DiscardHandler)}
-	if due, next := w.due(s, time.Now()); len(due) > 0 || !next.IsZero() {
-		t.Errorf("a registry would be asked for %v at %v", due, next)
-	}
-	updates, changed := w.updates(t.Context(), s, service)
+	store := statetest.New(t, slices.Collect(s.Objects())...)
+	start(t, store)
 	slices.Reverse(want) // the best one first
-	if !changed || !slices.Equal(names(updates.GetNewer()), want) {
-		t.Errorf("got updates %v, want %v", updates, want)
-	}
+	await(t, store, func(s *warrenv1.Service) bool { return slices.Equal(names(s.GetImageUpdates().GetNewer()), want) })
 	if !matters(state.Change{After: pushedImage("docker.io/library/shop:1.0.2", "sha256:new")}) {
 		t.Error("the worker does not notice a push")
 	}

@@ -4,9 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"hash/fnv"
 	"log/slog"
+	"maps"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -20,161 +24,185 @@ import (
 )
 
 // Worker checks the images of services with automatic updates, and writes newer ones to the state.
+// Each check has its own goroutine, so a repository that does not answer delays no other.
 type Worker struct {
 	Checker  *Checker
 	Store    *state.Store
 	Proposer loop.Proposer
 	Logger   *slog.Logger
+
+	mu    sync.Mutex
+	plans map[string]*plan // by the ids of the services
+}
+
+// plan is when a service is checked.
+type plan struct {
+	inputs string    // when they change, the service is checked at once
+	next   time.Time // otherwise at this time
+	// turn is locked from the start of a check until its result is stored, so that an older result
+	// never replaces a newer one.
+	turn sync.Mutex
 }
 
 // Run checks images until ctx ends.
 func (w *Worker) Run(ctx context.Context) error {
-	began := time.Now()
-	for {
-		s, feed := w.Store.Watch()
-		due, next := w.due(s, began)
-		if len(due) > 0 {
-			w.check(ctx, due)
-			s = w.Store.Snapshot()
-		}
-		refused, err := w.write(ctx, s)
-		if err != nil {
-			return err
-		}
-		if refused || len(due) > 0 {
-			continue // the state has changed meanwhile
-		}
-		w.Checker.forget()
-		if err := wait(ctx, feed, next); err != nil {
-			return err
-		}
-	}
-}
-
-// due returns the images that must be checked now, and the time of the next check.
-func (w *Worker) due(s state.Snapshot, began time.Time) (due []image, next time.Time) {
-	now := time.Now()
-	w.Checker.mu.Lock()
-	defer w.Checker.mu.Unlock()
-	for service := range s.Services() {
-		of, ok := imageOf(service)
-		if !ok || specs.AutoUpdates(service.GetSpec()) == 0 || pushed(s, service, of) != nil {
-			continue
-		}
-		at := now
-		if entry := w.Checker.images[of.key()]; entry != nil && !entry.tried.IsZero() {
-			at = entry.tried.Add(interval)
-		} else if service.GetImageUpdates().GetCheckedImage() == service.GetSpec().GetTask().GetContainer().GetImage() {
-			// The previous leader has checked the image. A new leader does not check all images at
-			// once.
-			at = began.Add(offset(of.key()))
-		}
-		if at.After(now) {
-			next = times.Earlier(next, at)
-		} else if !slices.ContainsFunc(due, func(other image) bool { return other.key() == of.key() }) {
-			due = append(due, of)
-		}
-	}
-	return due, next
-}
-
-// offset spreads the checks of images evenly over the interval.
-func offset(image string) time.Duration {
-	h := fnv.New64a()
-	_, _ = h.Write([]byte(image)) // never fails
-	return time.Duration(h.Sum64() % uint64(interval))
-}
-
-func (w *Worker) check(ctx context.Context, images []image) {
-	var asking errgroup.Group
-	asking.SetLimit(atOnce)
-	for _, image := range images {
-		asking.Go(func() error {
-			if _, err := w.Checker.check(ctx, image, downTime); err != nil && ctx.Err() == nil {
-				w.Logger.Info("cannot find out whether there is a newer image", "image", image.tagged(), "error", err)
+	checks, ctx := errgroup.WithContext(ctx)
+	checks.Go(func() error {
+		for began := time.Now(); ; {
+			s, feed := w.Store.Watch()
+			due, next := w.due(s, began)
+			for _, id := range due {
+				checks.Go(func() error { return w.check(ctx, id) })
 			}
-			return nil
-		})
-	}
-	_ = asking.Wait()
+			if err := wait(ctx, feed, next); err != nil {
+				return err
+			}
+		}
+	})
+	return checks.Wait()
 }
 
-// write writes the newer images of services to the state. It reports whether a write was refused,
-// because the service has changed since the snapshot.
-func (w *Worker) write(ctx context.Context, s state.Snapshot) (refused bool, err error) {
+// due returns the ids of the services that must be checked now, and the time of the next check.
+func (w *Worker) due(s state.Snapshot, began time.Time) (due []string, next time.Time) {
+	now := time.Now()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	plans := map[string]*plan{}
 	for service := range s.Services() {
 		if specs.AutoUpdates(service.GetSpec()) == 0 && service.GetImageUpdates() == nil {
 			continue
 		}
-		updates, changed := w.updates(ctx, s, service)
-		if !changed {
-			continue
+		id, inputs := service.GetMeta().GetId(), inputsOf(s, service)
+		p := w.plans[id]
+		if p == nil {
+			p = &plan{}
+			// A new leader does not ask the registries for all images at once.
+			if of, _ := imageOf(s, service); w.plans == nil && specs.AutoUpdates(service.GetSpec()) != 0 &&
+				service.GetImageUpdates().GetCheckedImage() == specImage(service) && pushedFor(s, service, of) == nil {
+				p.inputs, p.next = inputs, began.Add(offset(of.name))
+			}
+		}
+		if p.inputs != inputs || !p.next.After(now) {
+			p.inputs, p.next, due = inputs, now.Add(interval), append(due, id)
+		}
+		plans[id], next = p, times.Earlier(next, p.next)
+	}
+	w.plans = plans
+	return due, next
+}
+
+// inputsOf returns a text that changes if a check of the service may have another result, although
+// the registry has not changed.
+func inputsOf(s state.Snapshot, service *warrenv1.Service) string {
+	of, _ := imageOf(s, service)
+	var inputs strings.Builder
+	fmt.Fprintln(&inputs, specImage(service), of.digest, specs.AutoUpdates(service.GetSpec()), loginOf(s, of).GetMeta().GetVersion())
+	all := pushedFor(s, service, of)
+	for _, tag := range slices.Sorted(maps.Keys(all)) {
+		fmt.Fprintln(&inputs, tag, all[tag].GetDigest())
+	}
+	for _, p := range specs.Prerequisites(service, s.ServiceByName) {
+		if p.Migration { // the service follows its migration without waiting for the next check
+			fmt.Fprintln(&inputs, specImage(p.Service))
+		}
+	}
+	return inputs.String()
+}
+
+// offset spreads the checks of repositories evenly over the interval.
+func offset(repository string) time.Duration {
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(repository)) // never fails
+	return time.Duration(h.Sum64() % uint64(interval))
+}
+
+// check checks a service. If it has an image that the state does not contain yet, the services in its
+// depends_on are checked again, and their results are stored first. Otherwise the autoupdate loop could
+// install the image before it knows that a migration has a newer image, too.
+func (w *Worker) check(ctx context.Context, id string) error {
+	notBefore, s := time.Now().Add(-downTime), w.Store.Snapshot()
+	first := specs.Prerequisites(s.Service(id), s.ServiceByName)
+	postponed, err := w.refresh(ctx, id, notBefore, len(first) > 0)
+	if !postponed {
+		return err
+	}
+	// A service has more prerequisites than each of them.
+	depth := func(p specs.Prerequisite) int { return len(specs.Prerequisites(p.Service, s.ServiceByName)) }
+	slices.SortStableFunc(first, func(a, b specs.Prerequisite) int { return depth(a) - depth(b) })
+	foundAt := time.Now()
+	for _, p := range first {
+		if _, err := w.refresh(ctx, p.Service.GetMeta().GetId(), foundAt, false); err != nil {
+			return err
+		}
+	}
+	_, err = w.refresh(ctx, id, notBefore, false)
+	return err
+}
+
+// refresh examines a service and stores the result. With `postpone`, it stores nothing and returns true
+// if it has found new images.
+func (w *Worker) refresh(ctx context.Context, id string, notBefore time.Time, postpone bool) (bool, error) {
+	w.mu.Lock()
+	p := w.plans[id]
+	w.mu.Unlock()
+	if p == nil {
+		return false, nil
+	}
+	p.turn.Lock()
+	defer p.turn.Unlock()
+	s := w.Store.Snapshot()
+	service := s.Service(id)
+	level := specs.AutoUpdates(service.GetSpec())
+	of, ok := imageOf(s, service)
+	if level == 0 || !ok {
+		return false, w.write(ctx, service, func(*warrenv1.Service) *warrenv1.ImageUpdates { return nil })
+	}
+	r := w.Checker.examine(ctx, examination{state: s, service: service, of: of, level: level, notBefore: notBefore, installs: true})
+	if ctx.Err() != nil {
+		return false, ctx.Err()
+	}
+	if err := cmp.Or(r.err, r.listErr); err != nil {
+		w.Logger.Info("cannot find out whether there is a newer image", "image", of.tagged(), "error", err)
+	}
+	isNew := func(n *warrenv1.NewerImage) bool {
+		return !slices.ContainsFunc(service.GetImageUpdates().GetNewer(), func(was *warrenv1.NewerImage) bool { return was.GetImage() == n.GetImage() })
+	}
+	if postpone && r.err == nil && slices.ContainsFunc(r.newer, isNew) {
+		return true, nil
+	}
+	return false, w.write(ctx, service, func(latest *warrenv1.Service) *warrenv1.ImageUpdates { return r.record(latest, of, time.Now()) })
+}
+
+// write stores the result of a check. It writes nothing if the image or the level of the service has
+// changed since the check, because another check then follows.
+func (w *Worker) write(ctx context.Context, checked *warrenv1.Service, result func(*warrenv1.Service) *warrenv1.ImageUpdates) error {
+	for ctx.Err() == nil {
+		service := w.Store.Snapshot().Service(checked.GetMeta().GetId())
+		if service == nil || specImage(service) != specImage(checked) || specs.AutoUpdates(service.GetSpec()) != specs.AutoUpdates(checked.GetSpec()) {
+			return nil
+		}
+		record := result(service)
+		if proto.Equal(record, service.GetImageUpdates()) {
+			return nil
 		}
 		t := state.New(time.Now())
 		state.Update(t, service, func(after *warrenv1.Service) {
-			after.ImageUpdates = updates
+			after.ImageUpdates = record
 			after.WrittenAt = cmp.Or(service.GetWrittenAt(), service.GetMeta().GetVersion()) // users have written nothing
 		})
 		results, err := w.Proposer.Propose(ctx, t)
-		if err != nil {
-			return false, err
+		if err != nil || results == nil {
+			return err
 		}
-		if results != nil && errors.Is(results[0], state.ErrMalformed) { // the next attempt would be the same
+		if errors.Is(results[0], state.ErrMalformed) { // the next attempt would be the same
 			w.Logger.Error("cannot store newer images", "service", service.GetSpec().GetName(), "error", results[0])
-			continue
+			return nil
 		}
-		refused = refused || results != nil
 	}
-	return refused, ctx.Err()
+	return ctx.Err()
 }
 
-// updates returns the newer images of a service, and whether they differ from those in the state.
-func (w *Worker) updates(ctx context.Context, s state.Snapshot, service *warrenv1.Service) (*warrenv1.ImageUpdates, bool) {
-	was := service.GetImageUpdates()
-	level := specs.AutoUpdates(service.GetSpec())
-	if level == 0 {
-		return nil, true
-	}
-	image, ok := imageOf(service)
-	if !ok {
-		return was, false
-	}
-	answer := pushed(s, service, image)
-	if answer == nil {
-		w.Checker.mu.Lock()
-		if entry := w.Checker.images[image.key()]; entry != nil {
-			answer = entry.found
-		}
-		w.Checker.mu.Unlock()
-	}
-	if answer == nil {
-		return was, false
-	}
-	updates := &warrenv1.ImageUpdates{}
-	if was != nil {
-		updates = proto.CloneOf(was)
-	}
-	updates.Newer, updates.CheckedImage = nil, service.GetSpec().GetTask().GetContainer().GetImage()
-	for _, newer := range answer.newerThan(s, service, level) {
-		name := image.as(newer)
-		if at := slices.IndexFunc(was.GetNewer(), func(n *warrenv1.NewerImage) bool { return n.GetImage() == name }); at >= 0 {
-			updates.Newer = append(updates.Newer, was.GetNewer()[at])
-			continue
-		}
-		described, err := w.Checker.describe(ctx, s, name, true)
-		if err != nil {
-			// Without the platforms, the update could start tasks on nodes that cannot run the
-			// image.
-			w.Logger.Info("cannot read a newer image", "image", name, "error", err)
-			return was, false
-		}
-		updates.Newer = append(updates.Newer, described)
-	}
-	return updates, !proto.Equal(updates, was)
-}
-
-// wait waits until a service with automatic updates has changed its image, until a user has pushed an
-// image, or until the time `next`.
+// wait waits until a change may require a check, or until the time `next`.
 func wait(ctx context.Context, feed *state.Feed, next time.Time) error {
 	var alarm <-chan time.Time
 	if !next.IsZero() {
@@ -198,14 +226,18 @@ func wait(ctx context.Context, feed *state.Feed, next time.Time) error {
 
 // matters reports whether a change may require a check.
 func matters(c state.Change) bool {
-	if _, pushed := cmp.Or(c.After, c.Before).(*warrenv1.Image); pushed {
+	switch o := cmp.Or(c.After, c.Before).(type) {
+	case *warrenv1.Image:
 		return true
+	case *warrenv1.Secret:
+		return o.GetSpec().GetKind() == warrenv1.SecretKind_SECRET_KIND_REGISTRY_LOGIN
+	case *warrenv1.Revision:
+		before, _ := c.Before.(*warrenv1.Revision)
+		return before != nil && before.GetImageDigest() != o.GetImageDigest()
+	case *warrenv1.Service:
+		before, _ := c.Before.(*warrenv1.Service)
+		level := specs.AutoUpdates(o.GetSpec())
+		return level != specs.AutoUpdates(before.GetSpec()) || level != 0 && o.GetRevision() != before.GetRevision()
 	}
-	before, _ := c.Before.(*warrenv1.Service)
-	after, _ := c.After.(*warrenv1.Service)
-	if after == nil || specs.AutoUpdates(after.GetSpec()) == 0 && after.GetImageUpdates() == nil {
-		return false
-	}
-	return after.GetSpec().GetTask().GetContainer().GetImage() != before.GetSpec().GetTask().GetContainer().GetImage() ||
-		after.GetRevision() != before.GetRevision() || !proto.Equal(after.GetSpec().GetAutoUpdate(), before.GetSpec().GetAutoUpdate())
+	return false
 }

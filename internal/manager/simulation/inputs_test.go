@@ -39,6 +39,7 @@ func TestControlLoopsReactToDeclaredInputs(t *testing.T) {
 		statetest.Replicated("app", 1, func(s *warrenv1.Service) {
 			s.Spec.DependsOn = []*warrenv1.Dependency{{Service: "web"}}
 			s.Spec.AutoUpdate = &warrenv1.AutoUpdate{Level: warrenv1.AutoUpdateLevel_AUTO_UPDATE_LEVEL_PATCH}
+			s.ImageUpdates = &warrenv1.ImageUpdates{Newer: []*warrenv1.NewerImage{{Image: "app:2"}}}
 		}),
 		&statev1.Authority{Meta: &warrenv1.Meta{Id: "ca"}, Roots: [][]byte{{1}, {2}}, Removed: []*statev1.RemovedMember{{Subnet: "10.208.0.0/24"}}},
 		&warrenv1.Secret{Meta: &warrenv1.Meta{Id: "secret/password"}, Spec: &warrenv1.SecretSpec{Name: "password", Labels: ofShop}},

@@ -87,6 +87,8 @@ func checkScheduledJob(s state.Snapshot, spec *warrenv1.ScheduleSpec) error {
 		return refusal.Invalid(reason.NewProblem("schedule.job", fmt.Sprintf("must be empty: the jobs are named after the schedule, such as %s-1", spec.GetName()), "spec.job.name"))
 	case !specs.IsJob(spec.GetJob()):
 		return refusal.Invalid(reason.NewProblem("schedule.job", "must be replicated_job or global_job, because each run must end", "spec.job.mode"))
+	case spec.GetJob().GetAutoUpdate().GetLevel() > warrenv1.AutoUpdateLevel_AUTO_UPDATE_LEVEL_NEVER:
+		return refusal.Invalid(reason.NewProblem("auto_update.job", "is not possible for a schedule: a newer image would start its last job again", "spec.job.auto_update.level"))
 	}
 	for i, p := range spec.GetJob().GetEndpoint().GetPorts() {
 		if p.GetPublished() != 0 {

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -18,7 +19,7 @@ import (
 func keepNewerImage(s state.Snapshot, before *warrenv1.Service, spec *warrenv1.ServiceSpec, rollback bool) (*warrenv1.ServiceSpec, string) {
 	current := s.Revision(before.GetMeta().GetId(), before.GetRevision())
 	given, has := spec.GetTask().GetContainer().GetImage(), before.GetSpec().GetTask().GetContainer().GetImage()
-	if current.GetChosenImage() == "" || given == has || tagged(given) != tagged(current.GetChosenImage()) {
+	if current.GetChosenImage() == "" || given == has || specs.ImagePinned(spec) || tagged(given) != tagged(current.GetChosenImage()) {
 		return spec, ""
 	}
 	sameTag := tagged(given) == tagged(has)
