@@ -124,6 +124,7 @@ func (c *ServiceUpdate) changed(ctx context.Context, s *Session, was *warrenv1.S
 	}
 	c.stack = was.GetSpec().GetLabels()[specs.StackLabel]
 	setImage(spec, c.updated(ctx, s, c.Image(), was.GetSpec().GetTask().GetContainer().GetImage(), c.Quiet))
+	s.pinImage(spec, c.Image())
 	return spec, nil
 }
 

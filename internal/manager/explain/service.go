@@ -115,6 +115,7 @@ func (s sources) serviceCauses(service *warrenv1.Service, p *warrenv1.ServicePro
 		}
 	}
 	s.endpointCauses(&all, service)
+	s.autoUpdateCauses(&all, service)
 	s.firewallCauses(&all, slots)
 	for _, c := range slot.UnknownVolumes(s.Snapshot, service.GetSpec()) {
 		name, node := c.GetVolumeName(), cmp.Or(s.Hostname(c.GetNodeId()), c.GetNodeId())
