@@ -219,7 +219,7 @@ func (j *journal) draw(trackers []*Tracker, now time.Time) time.Time {
 			j.printed[t] = states{}
 		}
 		changed := e.counts != last.counts || e.stages != last.stages || e.reason != last.reason && e.reason != ""
-		news := j.printed[t].add(e.reason) || !printed || e.verdict != last.verdict || e.phase != last.phase && e.phase != ""
+		news := j.printed[t].add(e.reason, e.counts) || !printed || e.verdict != last.verdict || e.phase != last.phase && e.phase != ""
 		switch {
 		case !printed && verdict == Arrived && t.target.Unchanged:
 			j.last[t] = e
