@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/containerd/v2/pkg/cio"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/containerd/containerd/v2/pkg/oci"
+	"github.com/containerd/errdefs"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sync/errgroup"
@@ -139,8 +140,12 @@ func (f *floor) plug(pid uint32, serial int) (err error) {
 	if err := cable(f.net, port, inside, uplinkName); err != nil {
 		return err
 	}
-	address := fmt.Sprintf("10.0.%d.%d/16", 1+serial/250%250, 1+serial%250)
+	address := floorAddress(serial) + "/16"
 	return errors.Join(f.net.plug(port), inside.up("lo"), inside.address(uplinkName, address), inside.route("10.0.0.1"))
+}
+
+func floorAddress(serial int) string {
+	return fmt.Sprintf("10.0.%d.%d", 1+serial/250%250, 1+serial%250)
 }
 
 func (f *floor) remove(ctx context.Context, task client.Task) error {
@@ -148,7 +153,7 @@ func (f *floor) remove(ctx context.Context, task client.Task) error {
 	if err != nil {
 		return err
 	}
-	if err := task.Kill(ctx, syscall.SIGKILL); err != nil {
+	if err := task.Kill(ctx, syscall.SIGKILL); err != nil && !errdefs.IsNotFound(err) { // not found: it has ended
 		return err
 	}
 	<-ended

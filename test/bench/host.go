@@ -20,6 +20,7 @@ import (
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/google/go-containerregistry/pkg/registry"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"github.com/cuemby/warren/test/image"
 )
@@ -39,6 +40,7 @@ type host struct {
 	registry   *http.Server
 	served     chan error
 	image      string
+	built      v1.Image // the content of image
 	client     *client.Client
 	// isolated makes each containerd namespace receive its own content, like a machine of its own.
 	isolated bool
@@ -109,7 +111,7 @@ func (h *host) serveImage(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	h.image = h.registryAddress() + "/hello:1"
+	h.image, h.built = h.registryAddress()+"/hello:1", images["1"]
 	transport := h.underlay.transport()
 	defer transport.CloseIdleConnections()
 	return image.Push(ctx, images["1"], h.image, transport)

@@ -59,6 +59,7 @@ var benchmarks = []benchmark{
 	{"failed_requests", measureFailedRequests},
 	{"rollout_50", measureRollout},
 	{"rollout_failed", measureBadRelease},
+	{"pause", measurePause},
 	{"node_loss", measureNodeLoss},
 	{"false_alarms", measureFalseAlarms},
 	{"drain", measureDrain},
@@ -84,7 +85,7 @@ var benchmarks = []benchmark{
 
 // headline matches the benchmarks that run without the flag -run. To run all benchmarks, use
 // `-run .`.
-const headline = `^(start|crash|api|memory|fleet|failover|overlay|node_loss|cp|ingress|volume_backup|(swarm_)?(rollout_50|drain)|swarm_(crash|node_loss))$`
+const headline = `^(start|crash|api|memory|fleet|failover|overlay|pause|node_loss|cp|ingress|volume_backup|(swarm_)?(rollout_50|drain)|swarm_(crash|node_loss))$`
 
 // bench contains what all benchmarks share, such as the results.
 type bench struct {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
+	"github.com/containerd/containerd/v2/pkg/oci"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -110,8 +111,8 @@ func (f *floor) each(n int, do func(i, serial int) error) error {
 }
 
 // run starts one container that has its own network.
-func (f *floor) run(ctx context.Context, serial int) (client.Task, error) {
-	task, err := f.create(ctx, fmt.Sprintf("floor-%d", serial), nil)
+func (f *floor) run(ctx context.Context, serial int, extra ...oci.SpecOpts) (client.Task, error) {
+	task, err := f.create(ctx, fmt.Sprintf("floor-%d", serial), extra)
 	if err != nil {
 		return nil, err
 	}

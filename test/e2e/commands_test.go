@@ -83,6 +83,8 @@ import (
 //	                       copy Docker's command line to the machines, as docker (20.10) and docker26
 //	registry lock USER PASSWORD
 //	                       make the registry require this user name and password
+//	layered TAG...         put images $HELLO:TAG into the registry: version 2, each with a new layer
+//	downloads hold|release make the registry delay all downloads of layers, or continue them
 //	ingress M...           start warren-ingress on these booted machines; $MANAGES becomes the name
 //	                       of the machine among them that manages the certificates, and $OTHER that
 //	                       of another one
@@ -128,6 +130,8 @@ var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"clean":     tell(awaitClean),
 	"connect":   tell(connectBy),
 	"registry":  tell(changeRegistry),
+	"layered":   tell(pushLayered),
+	"downloads": tell(changeDownloads),
 	"postgres":  tell(pushPostgres),
 	"apps":      tell(pushApps),
 	"docker":    tell(copyDocker),

@@ -33,6 +33,7 @@ const (
 type story struct {
 	ctx        context.Context
 	lab        *machine.Lab
+	images     versions
 	background map[string]*background
 	page       *page  // nil until a script opens one
 	acme       string // the URL of the ACME directory, if there is a CA
@@ -50,7 +51,7 @@ func newStory(ctx context.Context, env *testscript.Env, options machine.Options,
 		cancel()
 		return err
 	}
-	s := &story{ctx: ctx, lab: lab, background: map[string]*background{}}
+	s := &story{ctx: ctx, lab: lab, images: images, background: map[string]*background{}}
 	env.Values[storyKey{}] = s
 	env.Defer(func() {
 		defer cancel()

@@ -25,6 +25,8 @@ type registryServer struct {
 	transport *http.Transport
 	served    chan error
 	lock      atomic.Pointer[url.Userinfo] // the user that has access; nil gives everyone access
+	// released is closed when downloads may continue. It is nil while they are not held.
+	released atomic.Pointer[chan struct{}]
 }
 
 // registryAddress is the address at which machines with IPv4 reach the registry. registryName is
@@ -49,7 +51,7 @@ func startRegistry(ctx context.Context, network, dir string) (*registryServer, e
 		},
 		served: make(chan error, 1),
 	}
-	r.server.Handler = r.guard(registry.New(registry.Logger(quiet), registry.WithBlobHandler(blobDir(dir))))
+	r.server.Handler = r.guard(r.hold(registry.New(registry.Logger(quiet), registry.WithBlobHandler(blobDir(dir)))))
 	listener, err := listenIn(ctx, network, registryPort)
 	if err != nil {
 		return nil, fmt.Errorf("start the lab's registry: %w", err)
@@ -72,6 +74,44 @@ func (r *registryServer) guard(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, request)
 	})
+}
+
+// HoldDownloads makes requests for large blobs wait, or lets them continue. Manifests and the
+// configurations of images are not delayed.
+func (l *Lab) HoldDownloads(hold bool) {
+	var next *chan struct{}
+	if hold {
+		next = new(make(chan struct{}))
+	}
+	if before := l.registry.released.Swap(next); before != nil {
+		close(*before)
+	}
+}
+
+func (r *registryServer) hold(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+		if released := r.released.Load(); released != nil {
+			w = heldWriter{w, request.Context(), *released}
+		}
+		next.ServeHTTP(w, request)
+	})
+}
+
+// heldWriter delays large parts of an answer.
+type heldWriter struct {
+	http.ResponseWriter
+	ctx      context.Context
+	released <-chan struct{}
+}
+
+func (w heldWriter) Write(data []byte) (int, error) {
+	if len(data) >= 16<<10 {
+		select {
+		case <-w.released:
+		case <-w.ctx.Done():
+		}
+	}
+	return w.ResponseWriter.Write(data)
 }
 
 func (r *registryServer) stop() error {
