@@ -64,8 +64,7 @@ func (v *Overlay) attach(ctx context.Context, a *warrenv1.Assignment, progress f
 }
 
 // Reserve creates the address and the network namespace that Attach will use. No name or port leads to the
-// task yet, because the task that it replaces still has them. Reserve returns the zero Attachment if no
-// address is left. Its errors are transient.
+// task yet, because the task that it replaces still has them. Its errors are those of Attach.
 func (v *Overlay) Reserve(ctx context.Context, task string, progress func(string)) (workload.Attachment, error) {
 	up, err := v.waitUp(ctx, progress)
 	if err != nil {
@@ -73,9 +72,10 @@ func (v *Overlay) Reserve(ctx context.Context, task string, progress func(string
 	}
 	reserved := workload.Attachment{Gateway: up.layout.Addr}
 	if reserved.Address, err = up.leases.Lease(task); errors.Is(err, ErrExhausted) {
-		return workload.Attachment{}, nil
+		return workload.Attachment{}, err
 	}
 	if err == nil {
+		v.reserved.Store(task, nil)
 		reserved.Namespace, err = v.links.Attach(ctx, task, reserved.Address)
 	}
 	return reserved, workload.Transient(err)
@@ -123,6 +123,7 @@ func (v *Overlay) Withdraw(task string) {
 func (v *Overlay) Detach(ctx context.Context, task string) error {
 	v.catalog.Detach(task)
 	v.resolvers.remove(task)
+	v.reserved.Delete(task)
 	signal(v.acks.due) // to delete the task from the record
 	v.wakeRun()
 	if err := v.links.Detach(ctx, task); err != nil {

@@ -89,6 +89,8 @@ type Overlay struct {
 	catalog   *catalog.Catalog
 	records   *recorder
 	acks      *acknowledger
+	// reserved has the ids of the tasks of Reserve, until their ports are watched for the first time.
+	reserved sync.Map
 
 	wake      chan struct{} // readable if Run has work to do
 	removals  chan removal

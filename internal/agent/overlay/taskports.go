@@ -46,6 +46,7 @@ func (v *Overlay) Declares(task string) bool {
 func (v *Overlay) WatchPorts(ctx context.Context, task string, known workload.Ports, report func(workload.Ports)) error {
 	watch := listening.NewWatch(listening.Target{Namespace: filepath.Join(v.NamespaceDir, task), Address: v.catalog.Address(task)})
 	defer watch.Close()
+	_, watch.Urgent = v.reserved.LoadAndDelete(task)
 	judge, first := portJudge{serves: known.Serves}, true
 	var before []catalog.Port
 	for {

@@ -105,8 +105,7 @@ func (s *Supervisor) try(ctx context.Context, c workload.Container, progress fun
 		return err
 	}
 	if specs.OnOverlay(c.Spec) {
-		// Without a free address there is no trial. The task will get the address of the old task.
-		if c.Attachment, err = s.Network.Reserve(ctx, c.TaskID, progress); err != nil || c.Attachment.Namespace == "" {
+		if c.Attachment, err = s.Network.Reserve(ctx, c.TaskID, progress); err != nil {
 			return err
 		}
 	}

@@ -54,7 +54,7 @@ type Network interface {
 	// ErrTransient while the overlay has failed. Other errors are permanent and shown to users.
 	Attach(ctx context.Context, a *warrenv1.Assignment, progress func(string)) (workload.Attachment, error)
 	// Reserve creates the address and the network namespace that Attach will use, but no name or port leads
-	// to the task. It returns the zero Attachment if no address is left. Detach undoes it.
+	// to the task. Detach undoes it.
 	Reserve(ctx context.Context, task string, progress func(string)) (workload.Attachment, error)
 	// SetExposedPort records the lowest TCP port that the image of an attached task exposes, or 0.
 	// Routes without a port use it.

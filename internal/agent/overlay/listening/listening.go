@@ -27,6 +27,7 @@ import (
 const (
 	firstPause   = time.Millisecond
 	longestPause = 100 * time.Millisecond
+	urgentPause  = 10 * time.Millisecond // instead of longestPause, during startTime: see Watch.Urgent
 	startTime    = 10 * time.Second
 
 	firstLaterPause   = 2 * time.Second
@@ -73,6 +74,9 @@ func Missing(at Target, ports []Port) ([]Port, error) {
 // Watch repeatedly checks on which ports the program of one target listens. It is not safe for
 // concurrent use.
 type Watch struct {
+	// Urgent is set if clients wait for the program, because the task that it replaces has stopped.
+	Urgent bool
+
 	at      Target
 	sockets *sockets // nil between checks that are far apart
 
@@ -193,6 +197,8 @@ func (w *Watch) pause(now time.Time) time.Duration {
 		return 0
 	case len(w.missing) == 0:
 		return longestLaterPause
+	case w.Urgent && now.Sub(w.started) < startTime:
+		return min(max(unchanged, firstPause), urgentPause)
 	case len(w.missing) == len(w.ports), now.Sub(w.started) < startTime:
 		return min(max(unchanged, firstPause), longestPause)
 	}

@@ -288,6 +288,16 @@ func TestPauseBetweenPortChecks(t *testing.T) {
 	}
 }
 
+func TestUrgentWatchChecksOftenDuringStart(t *testing.T) {
+	now, ports := time.Now(), []Port{{TCP, 80}}
+	for age, want := range map[time.Duration]time.Duration{time.Second: urgentPause, time.Minute: longestPause} {
+		w := Watch{Urgent: true, started: now.Add(-age), changed: now.Add(-age), ports: ports, missing: ports}
+		if got := w.pause(now); got != want {
+			t.Errorf("after %v: got %v, want %v", age, got, want)
+		}
+	}
+}
+
 func TestWaitUntilConnectionsAccepted(t *testing.T) {
 	t.Parallel()
 	p := start(t)
