@@ -69,8 +69,9 @@ func UpdateObstacles(service *warrenv1.Service) []*warrenv1.UpdateObstacle {
 // Prerequisite is a service on which another one depends, directly or through others.
 type Prerequisite struct {
 	Service *warrenv1.Service
-	// Direct is set if depends_on names the service itself, with the condition Condition.
-	Direct    bool
+	// Direct is set if depends_on names the service itself.
+	Direct bool
+	// Condition is the condition of the nearest service that depends on it.
 	Condition warrenv1.DependencyCondition
 	// Migration is set if the service is a job, or if another one waits for it to complete.
 	Migration bool

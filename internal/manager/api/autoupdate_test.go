@@ -10,6 +10,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/autoupdate"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -81,6 +82,9 @@ func TestDeployKeepsNewerImageOfAutomaticUpdate(t *testing.T) {
 	if got := s.store.Snapshot().ServiceByName("shop_web").GetSpec().GetTask().GetContainer(); got.GetImage() != newer || len(got.GetEnv()) > 0 {
 		t.Errorf("after the rollback of the stack, the container is %v", got)
 	}
+	written := with("nginx:1.27.3" + olderDigest)
+	specs.PinImage(written.GetSpec().GetServices()[0], "nginx:1.27.3"+olderDigest)
+	check("digest in the files", written, "nginx:1.27.3"+olderDigest, false)
 	check("other version in the files", with("nginx:1.26.0"+olderDigest), "nginx:1.26.0"+olderDigest, false)
 	check("first version again", with("nginx:1.27.3"+olderDigest), "nginx:1.27.3"+olderDigest, false)
 }

@@ -89,7 +89,7 @@ func (p prerequisite) holds(newer *warrenv1.NewerImage, now time.Time) (warrenv1
 // condition in depends_on.
 func (p prerequisite) unmet() (warrenv1.UpdateObstacleCode, string) {
 	met := settled(p.Service) && !policy.Underway(p.Service.GetRollout())
-	if met && p.Direct {
+	if met && (p.Direct || p.Migration) {
 		met, _, _ = progress.Meets(p.state, p.Service, p.Condition)
 	}
 	run := p.Service.GetJob()
