@@ -93,7 +93,6 @@ type world struct {
 
 	now     time.Duration
 	nodes   []*node
-	step    step
 	tasks   []task
 	started map[string]time.Duration // by task
 	waiting []int                    // the clients of requests that wait for a task

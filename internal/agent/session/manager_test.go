@@ -34,6 +34,7 @@ type fakeManager struct {
 	logins          bool // knows logins for registries
 	released        bool // is of the first release, which does not know volumes
 	watches         bool // knows watched nodes
+	compares        bool // accepts counts of requests
 	// slowUser is how long the user of a stream needs to read the last data.
 	slowUser time.Duration
 
@@ -156,7 +157,7 @@ func (m *fakeManager) Attend(ctx context.Context, stream warrenv1connect.Session
 	}
 	err = stream.Send(&warrenv1.AttendResponse{Message: &warrenv1.AttendResponse_Welcome{Welcome: &warrenv1.Welcome{
 		ClusterId: m.cluster, HeartbeatInterval: durationpb.New(m.interval), Volumes: !m.released, KeptOutput: !m.released, HeldImages: !m.released,
-		WatchedNodes: m.watches,
+		WatchedNodes: m.watches, RequestCounts: m.compares,
 	}}})
 	if err != nil {
 		return err

@@ -27,6 +27,7 @@ import (
 
 // fakeAgent implements the interfaces that a session uses.
 type fakeAgent struct {
+	requests    Requests
 	ca          *testCA
 	holder      *pki.Holder
 	fresh       chan struct{}
@@ -220,7 +221,7 @@ func attend(t *testing.T, a *fakeAgent, managers ...string) (leave func()) {
 }
 
 func (a *fakeAgent) options() Options {
-	return Options{Managers: a, Instance: "instance", NodeID: a.NodeID(), ClusterID: "cluster", TLS: a.holder.ClientConfig, Reopen: a.fresh,
+	return Options{Managers: a, Instance: "instance", NodeID: a.NodeID(), ClusterID: "cluster", TLS: a.holder.ClientConfig, Reopen: a.fresh, Requests: a.requests,
 		Tasks: a, Secrets: fakeSecrets{}, Reports: a, Facts: a, Logs: a, Network: a.network, Resources: fakeResources{}, Volumes: a.volumes, Images: a.images, Exec: fakeExec{connected: a.reading}, Logins: &a.logins, SharedFiles: &a.shared, Ingress: a.ingress, OnChange: a.notify, Logger: slog.New(slog.NewTextHandler(a, nil))}
 }
 

@@ -124,3 +124,12 @@ func TestTallyFindsLoudClientAmongMany(t *testing.T) {
 		t.Errorf("got %v", clients)
 	}
 }
+
+func BenchmarkCount(b *testing.B) {
+	s := NewService("web", ignore)
+	s.Update(serving(rollout, 1, 2))
+	task := s.Task("2")
+	for b.Loop() {
+		task.Begin(time.Now()).End(200, client)
+	}
+}
