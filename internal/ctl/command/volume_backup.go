@@ -10,6 +10,8 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/backups"
 	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/output"
+	"github.com/cuemby/warren/internal/ctl/progress"
 	"github.com/cuemby/warren/internal/ctl/view"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/texts"
@@ -219,6 +221,7 @@ func (s *Session) moveVolume(ctx context.Context, req *warrenv1.MoveVolumeReques
 	meter := newMeter(s.Err, "copied")
 	defer meter.end()
 	var last *warrenv1.MoveVolumeResponse
+	var pace progress.Pace
 	for msg, err := range rpc.Messages(stream) {
 		if err != nil {
 			if last.GetPhase() == warrenv1.MovePhase_MOVE_PHASE_STARTING {
@@ -232,6 +235,13 @@ func (s *Session) moveVolume(ctx context.Context, req *warrenv1.MoveVolumeReques
 			warrenv1.MovePhase_MOVE_PHASE_COPYING: last.GetPreparing(), warrenv1.MovePhase_MOVE_PHASE_STARTING: "starting the tasks on " + host,
 		}[last.GetPhase()]
 		meter.show(last.GetCopiedBytes(), last.GetTotalBytes())
+		step := meter.note
+		if total := last.GetTotalBytes(); step == "" && total > 0 && last.GetPhase() == warrenv1.MovePhase_MOVE_PHASE_COPYING {
+			step = fmt.Sprintf("%d %% copied", min(100, 100*last.GetCopiedBytes()/total))
+		}
+		if !s.Err.Terminal && pace.Due(step, s.Now()) {
+			s.Err.Printf("%s: %s", req.GetName(), output.OneLine(step))
+		}
 	}
 	meter.end()
 	result := "no task used it"

@@ -90,7 +90,7 @@ func AwaitJob(ctx context.Context, c *client.Client, s *output.Streams, target T
 		stop()
 		_ = watches.Wait() // the watch reports its errors through the inbox
 	}()
-	printed, told, toldAt := states{}, "", time.Time{}
+	var pace Pace
 	for {
 		select {
 		case <-ctx.Done():
@@ -115,9 +115,8 @@ func AwaitJob(ctx context.Context, c *client.Client, s *output.Streams, target T
 		case verdict == Stuck:
 			return errors.New(target.Name + ": " + why)
 		}
-		if reason := t.Reason(); printed.add(reason) || reason != "" && reason != told && s.Now().Sub(toldAt) >= countGap {
+		if reason := t.Reason(); pace.Due(reason, s.Now()) {
 			s.Err.Printf("%s: %s", target.Name, reason)
-			told, toldAt = reason, s.Now()
 		}
 	}
 }

@@ -33,3 +33,23 @@ func (s states) add(texts ...string) (isNew bool) {
 	}
 	return isNew
 }
+
+// Pace selects the lines of a command's progress that are printed without a terminal. The zero value is
+// ready for use.
+type Pace struct {
+	printed states
+	last    string
+	at      time.Time
+}
+
+// Due reports whether a line is printed now: it describes a new state, or other progress after countGap.
+func (p *Pace) Due(line string, now time.Time) bool {
+	if p.printed == nil {
+		p.printed = states{}
+	}
+	due := p.printed.add(line) || line != "" && line != p.last && now.Sub(p.at) >= countGap
+	if due {
+		p.last, p.at = line, now
+	}
+	return due
+}

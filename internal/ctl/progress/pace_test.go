@@ -46,3 +46,19 @@ func TestRunningMigrationIsNeitherDoneNorStalled(t *testing.T) {
 	tr.Observe(m, nil, epoch.Add(time.Hour))
 	verdictIs(t, tr, time.Hour, Arrived)
 }
+
+func TestPacePrintsNewStatesAtOnce(t *testing.T) {
+	var pace Pace
+	for i, step := range []struct {
+		at   time.Duration
+		line string
+		due  bool
+	}{
+		{0, "", false}, {0, "pulling 1 MB", true}, {9 * time.Second, "pulling 20 MB", false}, {10 * time.Second, "pulling 21 MB", true},
+		{11 * time.Second, "unpacking", true}, {time.Minute, "unpacking", false},
+	} {
+		if got := pace.Due(step.line, epoch.Add(step.at)); got != step.due {
+			t.Errorf("step %d: got %v", i, got)
+		}
+	}
+}

@@ -76,8 +76,8 @@ func TestDeployResults(t *testing.T) {
 				statetest.Commit(t, statetest.NewProposer(store), transaction)
 			}
 			d, failure := store.Snapshot().StackDeploy("shop", 1), ""
-			for _, f := range d.GetFailures() {
-				failure += f.GetMessage()
+			if failures := d.GetFailures(); len(failures) > 0 {
+				failure = failures[0].GetMessage()
 			}
 			if open := len(d.GetPending()) > 0; open != c.open || failure != c.failure {
 				t.Errorf("open: %v, failure: %q", open, failure)

@@ -31,12 +31,12 @@ func TestExplainHeldTasksHooksAndRequests(t *testing.T) {
 		"--update-request-check off":                            {web(1, requests), task(1)},
 	} {
 		s := snapshot(t, objects[0].(*warrenv1.Service), append(objects[1:], node("n1"))...)
-		var said string
+		var said []string
 		for _, c := range explain.Service(s, s.Service("web"), nil, now).GetCauses() {
-			said += c.GetMessage() + " → " + c.GetRemedy() + "\n"
+			said = append(said, c.GetMessage(), c.GetRemedy())
 		}
-		if !strings.Contains(said, want) {
-			t.Errorf("want %q in\n%s", want, said)
+		if !strings.Contains(strings.Join(said, "\n"), want) {
+			t.Errorf("want %q in %q", want, said)
 		}
 	}
 }
