@@ -21,7 +21,7 @@ import (
 // other changes.
 func TestControlLoopsReactToDeclaredInputs(t *testing.T) {
 	web := statetest.Replicated("web", 1, func(s *warrenv1.Service) {
-		s.Revision = 2
+		s.Revision, s.Spec.Labels = 2, map[string]string{specs.StackLabel: "shop"}
 		s.Spec.Task.Container.Secrets = []*warrenv1.SecretUse{{Name: "password", Version: 1}}
 	})
 	revision := statetest.Revision(web)
