@@ -182,6 +182,9 @@ func overrideOf(s *warrenv1.Service) string {
 func (p *page) rollout(s *warrenv1.Service, now time.Time) {
 	r := s.GetRollout()
 	p.under("Rollout", func() {
+		if len(s.GetSpec().GetRoutes()) > 0 && !s.GetChecksRequests() && s.GetSpec().GetUpdate().GetRequestCheck() == 0 {
+			p.say("Request check", "off, because an earlier version has created the service; `--update-request-check on` turns it on")
+		}
 		if s.GetOrders().GetPaused() {
 			by := ""
 			if s.GetOrders().GetBy() != "" {
