@@ -28,6 +28,7 @@ func TestEveryServiceFieldHasFlagOrOutput(t *testing.T) {
 		"rollback.manual":                     true,
 		"rollback.max_unavailable":            true, // and no limits of its own
 		"rollback.progress_deadline":          true,
+		"rollback.request_check":              true, // requests never judge a rollback
 	}
 	for _, f := range fields {
 		// The line about the health check shows only its probe. It does not count as the definition
