@@ -41,7 +41,10 @@ func endpointsOf(ctx context.Context, registry name.Registry, connectTime time.D
 		return nil, err
 	}
 	if len(endpoints) == 0 {
-		direct := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: dialer(connectTime), TLSHandshakeTimeout: connectTime, IdleConnTimeout: idleTime}
+		direct := &http.Transport{
+			Proxy: http.ProxyFromEnvironment, DialContext: dialer(connectTime), TLSHandshakeTimeout: connectTime,
+			IdleConnTimeout: idleTime,
+		}
 		endpoints = []registries.Endpoint{{Host: host, Transport: direct}}
 	}
 	return endpoints, nil

@@ -59,7 +59,7 @@ var errSilent = errors.New("the registry does not answer in time")
 func Resolve(ctx context.Context, image string, logins Logins) (Image, error) {
 	ref, err := name.ParseReference(image)
 	if err != nil {
-		return Image{Name: image}, nil //nolint:nilerr // the managers check the name, and explain what is wrong
+		return Image{Name: image}, nil // the managers check the name, and explain what is wrong
 	}
 	var found Image
 	repository := &Repository{name: ref.Context(), logins: logins, patience: patience{connect: connectTime}}

@@ -58,7 +58,8 @@ func NewerTags(level warrenv1.AutoUpdateLevel, current string, tags []string) []
 func UpdateObstacles(service *warrenv1.Service) []*warrenv1.UpdateObstacle {
 	switch spec, record := service.GetSpec(), service.GetImageUpdates(); {
 	case ImagePinned(spec):
-		return []*warrenv1.UpdateObstacle{{Code: warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_PINNED, Image: spec.GetAutoUpdate().GetPinnedImage()}}
+		const pinned = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_PINNED
+		return []*warrenv1.UpdateObstacle{{Code: pinned, Image: spec.GetAutoUpdate().GetPinnedImage()}}
 	case wantsUpdates(spec):
 		all := []*warrenv1.UpdateObstacle{record.GetInstallObstacle(), record.GetCheckObstacle()}
 		return slices.DeleteFunc(all, func(o *warrenv1.UpdateObstacle) bool { return o == nil })

@@ -27,7 +27,8 @@ var UpdateLabels = []Key{
 func (s *serviceConverter) autoUpdate() {
 	extension, _ := s.from.Extensions["x-warren"].(map[string]any)
 	image := s.spec.GetTask().GetContainer().GetImage() // as in the files: a deploy adds digests later
-	const pinned = "service %s: its image has a digest, so Warren installs no newer one, although %s asks for it; remove the digest to get automatic updates"
+	const pinned = "service %s: its image has a digest, so Warren installs no newer one, although %s asks for it; " +
+		"remove the digest to get automatic updates"
 	if _, chosen := extension["auto-update"]; chosen || specs.IsJob(s.spec) {
 		if specs.PinImage(s.spec, image); specs.ImagePinned(s.spec) {
 			s.note(s.at.at("x-warren").near("auto-update"), "auto-update", pinned, s.key, "auto-update")

@@ -55,7 +55,8 @@ func ImageNotes(s *warrenv1.ServiceImage, now time.Time) (notes []string) {
 		notes = append(notes, "there is also the tag "+tag+", which automatic updates never install")
 	}
 	// The table shows failed images, and the problem shows why a check has failed.
-	if o := s.GetObstacle(); o != nil && len(s.GetNewer()) > 0 && o.GetCode() > warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_TAG_NOT_COMPARABLE &&
+	if o := s.GetObstacle(); o != nil && len(s.GetNewer()) > 0 &&
+		o.GetCode() > warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_TAG_NOT_COMPARABLE &&
 		o.GetCode() != warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_IMAGE_FAILED {
 		problem, _ := reason.UpdateObstacle(o, s.GetService())
 		notes = append(notes, problem)

@@ -17,6 +17,9 @@ import (
 
 const (
 	noObstacle          = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_UNSPECIFIED
+	registryFailed      = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_REGISTRY_FAILED
+	denied              = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_DENIED
+	notComparable       = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_TAG_NOT_COMPARABLE
 	tooYoung            = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_MIN_AGE
 	windowClosed        = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_WINDOW
 	awaitsService       = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_AWAITS_SERVICE
@@ -81,8 +84,7 @@ func untilOf(o *warrenv1.UpdateObstacle) time.Time {
 // the registry fails: the nodes could not pull the image, which would then count as failed.
 func (u *update) candidates() []*warrenv1.NewerImage {
 	code := u.record.GetCheckObstacle().GetCode()
-	if !checked(u.service, u.record) ||
-		code == warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_REGISTRY_FAILED || code == warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_DENIED {
+	if !checked(u.service, u.record) || code == registryFailed || code == denied {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(u.record.GetNewer()), func(n *warrenv1.NewerImage) bool {
@@ -104,7 +106,8 @@ func allows(level warrenv1.AutoUpdateLevel, from, to string) bool {
 func (u *update) unfit(s state.Snapshot, newer *warrenv1.NewerImage, now time.Time) *warrenv1.UpdateObstacle {
 	// A rollout that a user has started can have failed before the service had automatic updates.
 	for r := range s.Revisions(u.service.GetMeta().GetId()) {
-		if r.GetFailure() != "" && r.GetNumber() != u.service.GetRevision() && sameImage(withDigest(r.GetTask().GetContainer().GetImage(), r), newer.GetImage()) {
+		if r.GetFailure() != "" && r.GetNumber() != u.service.GetRevision() &&
+			sameImage(withDigest(r.GetTask().GetContainer().GetImage(), r), newer.GetImage()) {
 			fail(u.record, newer.GetImage(), r.GetFailure(), now)
 		}
 	}

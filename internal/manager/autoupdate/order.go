@@ -118,7 +118,7 @@ func (p prerequisite) hasReached(newer *warrenv1.NewerImage) bool {
 // found until shortly after `newer`, whatever its window and its minimum age are.
 func (p prerequisite) pendingInRelease(newer *warrenv1.NewerImage) (warrenv1.UpdateObstacleCode, string) {
 	problem := p.record.GetCheckObstacle()
-	if !checked(p.Service, p.record) || problem != nil && problem.GetCode() != warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_TAG_NOT_COMPARABLE {
+	if !checked(p.Service, p.record) || problem != nil && problem.GetCode() != notComparable {
 		return awaitsService, ""
 	}
 	for i, own := range p.record.GetNewer() {

@@ -25,7 +25,8 @@ func imageOf(s state.Snapshot, service *warrenv1.Service) (image, bool) {
 	name, digest, _ := strings.Cut(text, "@")
 	tag := imagetag.Of(name)
 	digest = cmp.Or(digest, s.Revision(service.GetMeta().GetId(), service.GetRevision()).GetImageDigest())
-	return image{strings.TrimSuffix(name, ":"+tag), cmp.Or(tag, "latest"), digest}, specs.TaggedImage(name) != "" && (tag != "" || name == text)
+	tagged := specs.TaggedImage(name) != "" && (tag != "" || name == text)
+	return image{strings.TrimSuffix(name, ":"+tag), cmp.Or(tag, "latest"), digest}, tagged
 }
 
 func specImage(service *warrenv1.Service) string {

@@ -41,7 +41,8 @@ func (e *examination) addReplaced(ctx context.Context, moved bool) {
 		if !offered || withdrawn || digestOf(earlier) == e.of.digest {
 			continue
 		}
-		if !e.migrationHas(digestOf(earlier)) && (len(e.newer) >= maxNewer || !e.sampled(earlier, slices.Concat(latest, record.GetNewer()))) {
+		sampled := len(e.newer) < maxNewer && e.sampled(earlier, slices.Concat(latest, record.GetNewer()))
+		if !sampled && !e.migrationHas(digestOf(earlier)) {
 			continue
 		}
 		has, err := e.source.has(ctx, digestOf(earlier))
@@ -68,7 +69,8 @@ func (e *examination) sampled(image *warrenv1.NewerImage, all []*warrenv1.NewerI
 	found := image.GetFoundAt().AsTime()
 	var replaced time.Time
 	for _, other := range all {
-		if at := other.GetFoundAt().AsTime(); at.After(found) && !imagetag.Older(imagetag.Of(other.GetImage()), imagetag.Of(image.GetImage())) {
+		lower := imagetag.Older(imagetag.Of(other.GetImage()), imagetag.Of(image.GetImage()))
+		if at := other.GetFoundAt().AsTime(); at.After(found) && !lower {
 			replaced = times.Earlier(replaced, at)
 		}
 	}

@@ -96,7 +96,9 @@ func (w *Worker) due(s state.Snapshot, began time.Time) (due []string, next time
 func inputsOf(s state.Snapshot, service *warrenv1.Service) string {
 	of, _ := imageOf(s, service)
 	var inputs strings.Builder
-	fmt.Fprintln(&inputs, specImage(service), of.digest, specs.AutoUpdates(service.GetSpec()), loginOf(s, of).GetMeta().GetVersion())
+	// The number also changes if an update was rolled back before the worker has seen it.
+	fmt.Fprintln(&inputs, specImage(service), of.digest, service.GetLastRevision())
+	fmt.Fprintln(&inputs, specs.AutoUpdates(service.GetSpec()), loginOf(s, of).GetMeta().GetVersion())
 	all := pushedFor(s, service, of)
 	for _, tag := range slices.Sorted(maps.Keys(all)) {
 		fmt.Fprintln(&inputs, tag, all[tag].GetDigest())
@@ -165,12 +167,15 @@ func (w *Worker) refresh(ctx context.Context, id string, notBefore time.Time, po
 		w.Logger.Info("cannot find out whether there is a newer image", "image", of.tagged(), "error", err)
 	}
 	isNew := func(n *warrenv1.NewerImage) bool {
-		return !slices.ContainsFunc(service.GetImageUpdates().GetNewer(), func(was *warrenv1.NewerImage) bool { return was.GetImage() == n.GetImage() })
+		stored := service.GetImageUpdates().GetNewer()
+		return !slices.ContainsFunc(stored, func(was *warrenv1.NewerImage) bool { return was.GetImage() == n.GetImage() })
 	}
 	if postpone && r.err == nil && slices.ContainsFunc(r.newer, isNew) {
 		return true, nil
 	}
-	return false, w.write(ctx, service, func(latest *warrenv1.Service) *warrenv1.ImageUpdates { return r.record(latest, of, time.Now()) })
+	return false, w.write(ctx, service, func(latest *warrenv1.Service) *warrenv1.ImageUpdates {
+		return r.record(latest, of, time.Now())
+	})
 }
 
 // write stores the result of a check. It writes nothing if the image or the level of the service has
@@ -178,7 +183,8 @@ func (w *Worker) refresh(ctx context.Context, id string, notBefore time.Time, po
 func (w *Worker) write(ctx context.Context, checked *warrenv1.Service, result func(*warrenv1.Service) *warrenv1.ImageUpdates) error {
 	for ctx.Err() == nil {
 		service := w.Store.Snapshot().Service(checked.GetMeta().GetId())
-		if service == nil || specImage(service) != specImage(checked) || specs.AutoUpdates(service.GetSpec()) != specs.AutoUpdates(checked.GetSpec()) {
+		if service == nil || specImage(service) != specImage(checked) ||
+			specs.AutoUpdates(service.GetSpec()) != specs.AutoUpdates(checked.GetSpec()) {
 			return nil
 		}
 		record := result(service)
