@@ -40,7 +40,7 @@ func rollout(r *warrenv1.Reason) string {
 	case warrenv1.RolloutConsequence_ROLLOUT_CONSEQUENCE_CONTINUES:
 		text += "; the rollout continues"
 	case warrenv1.RolloutConsequence_ROLLOUT_CONSEQUENCE_NO_ROLLBACK:
-		text += "; no earlier revision is kept to which it could roll back"
+		text += "; no earlier revision that worked is kept, so it cannot roll back"
 	}
 	return text
 }

@@ -53,7 +53,7 @@ func Waits(s state.Snapshot, serviceID string) (warnings []string) {
 func consequence(s state.Snapshot, service *warrenv1.Service, missing []*warrenv1.Task) string {
 	away := 0 // a new revision cannot repair these tasks
 	for _, t := range missing {
-		if slot.Unassigned(t) || slot.Silent(s.Node(t.GetNodeId())) {
+		if in := slot.At(s, t.GetServiceId(), slot.KeyOf(t)); in.LostWithoutRoom() || slot.Silent(s.Node(t.GetNodeId())) {
 			away++
 		}
 	}
@@ -119,9 +119,7 @@ func DrainWaitsFor(s state.Snapshot, service *warrenv1.Service, t *warrenv1.Task
 	}
 	missing := slices.DeleteFunc(slot.Unavailable(s, service), func(other *warrenv1.Task) bool {
 		in := slot.At(s, other.GetServiceId(), slot.KeyOf(other))
-		// Drains do not wait for the replacement of a lost task that fits on no node.
-		lost := len(in.Ended) == 0 || in.Ended[0].GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_LOST
-		return other.GetSlot() == t.GetSlot() || slot.Unassigned(other) && len(in.Ending) == 0 && lost
+		return other.GetSlot() == t.GetSlot() || in.LostWithoutRoom()
 	})
 	if len(missing) < p.MaxUnavailable {
 		return nil

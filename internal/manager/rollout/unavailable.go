@@ -36,7 +36,7 @@ func (v *survey) countAvailability(p *slotState) {
 		return
 	}
 	v.availability.missing++
-	unplaced := slot.Unassigned(t) && len(p.Ending) == 0 && !hadTask(p.Slot)
+	unplaced := p.LostWithoutRoom()
 	if unplaced {
 		v.availability.unplaced++
 	}

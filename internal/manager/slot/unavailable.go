@@ -39,6 +39,12 @@ func (s *Slot) Unavailable(at state.Snapshot, service *warrenv1.Service) *warren
 	return s.Live[0]
 }
 
+// LostWithoutRoom reports whether the task of the slot was lost with its node, and its replacement has no
+// node yet. Updates wait for such a slot, but drains do not.
+func (s *Slot) LostWithoutRoom() bool {
+	return len(s.Live) > 0 && Unassigned(s.Live[0]) && s.last().GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_LOST
+}
+
 // Silent reports whether a node is down, or may be down because it does not answer.
 func Silent(n *warrenv1.Node) bool {
 	is := n.GetStatus().GetState()
