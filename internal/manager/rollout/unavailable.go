@@ -47,8 +47,8 @@ func (v *survey) countAvailability(p *slotState) {
 
 // countsMissing reports whether missing slots count against the parallelism of an update.
 func (v *survey) countsMissing() bool {
-	return v.policy.StopFirst && v.service.GetSpec().GetReplicated() != nil &&
-		!(underway(v.service) && v.service.GetRollout().GetRollback())
+	rollback := underway(v.service) && v.service.GetRollout().GetRollback()
+	return v.policy.StopFirst && v.service.GetSpec().GetReplicated() != nil && !rollback
 }
 
 func (v *survey) ignoresMissing() bool { return v.service.GetOrders().GetOverrides().GetUnavailable() }
