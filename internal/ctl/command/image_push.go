@@ -112,6 +112,10 @@ func (p *pusher) push(ctx context.Context, source *localimage.Source, name strin
 	progress.end()
 	switch {
 	case err == nil:
+		if result.LostHealthCheck {
+			p.on.Printf("%s %s has lost its HEALTHCHECK, which Podman and buildah drop in the OCI format: "+
+				"build it with --format docker, and save it as docker-archive", p.on.Paint(output.Warning, "warning:"), name)
+		}
 		return result, nil
 	case ctx.Err() != nil:
 		p.on.Printf("The push was interrupted. The same command continues it.")

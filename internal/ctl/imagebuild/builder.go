@@ -177,6 +177,7 @@ func (b *Builder) arguments(image *compose.Build, name, platform string) []strin
 			add("--allow", "security.insecure")
 		}
 	} else {
+		add("--format", "docker")       // the default format drops HEALTHCHECK and SHELL
 		args = append(args, "--layers") // otherwise, buildah builds unchanged layers again
 		if c.Privileged {
 			add("--cap-add", "all")

@@ -33,9 +33,9 @@ func TestBuildArguments(t *testing.T) {
 		want     string
 	}{
 		{"docker", full, "linux/arm64", common + "--no-cache-filter test --provenance false --allow security.insecure /src"},
-		{"podman", full, "linux/arm64", common + "--layers --cap-add all --no-cache /src"},
+		{"podman", full, "linux/arm64", common + "--format docker --layers --cap-add all --no-cache /src"},
 		{"docker", inline, "", "build --tag a --file - /src"},
-		{"buildah", inline, "", "build --tag a --file - --layers /src"},
+		{"buildah", inline, "", "build --tag a --file - --format docker --layers /src"},
 	} {
 		b := &Builder{program: c.program}
 		if got := strings.Join(b.arguments(c.image, c.image.Image, c.platform), " "); got != c.want {

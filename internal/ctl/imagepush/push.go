@@ -63,6 +63,8 @@ type Result struct {
 	Size, Sent int64
 	// Unchanged reports whether the cluster already had this image under this name.
 	Unchanged bool
+	// LostHealthCheck is the same as in localimage.Image. It is not set if the image was not read again.
+	LostHealthCheck bool
 }
 
 // Progress receives the progress of a push.
@@ -102,6 +104,7 @@ func (p *Pusher) Push(ctx context.Context, source *localimage.Source, name strin
 	if err != nil {
 		return nil, err
 	}
+	result.LostHealthCheck = image.LostHealthCheck
 	return result, push.send(ctx, image, result, progress)
 }
 

@@ -8,11 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/types"
 
 	"github.com/cuemby/warren/internal/texts"
 )
@@ -23,6 +26,8 @@ type inspected struct {
 	RepoTags []string
 	Created  time.Time
 	Size     int64
+	// ManifestType is set only by Podman.
+	ManifestType types.MediaType
 }
 
 func findDocker(ctx context.Context, name string) (*Source, error) {
@@ -67,7 +72,9 @@ func findInEngine(ctx context.Context, name, store, command string) (*Source, er
 		}
 	}
 	save := []string{command, "image", "save", found.Name}
-	if store == Podman { // its default format does not support zstd, and compression is the job of this package
+	// Podman must save an image in the format that it has. A conversion drops what the other format does not
+	// define, such as HEALTHCHECK, and its default format, that of Docker, does not support zstd.
+	if store == Podman && all[0].ManifestType == types.OCIManifestSchema1 {
 		save = []string{command, "image", "save", "--quiet", "--format", "oci-archive", "--uncompressed", found.Name}
 	}
 	found.read = saved(found.Name, save...)
@@ -81,6 +88,7 @@ func findBuildah(ctx context.Context, name string) (*Source, error) {
 	}
 	var image struct {
 		FromImage, FromImageID string
+		Manifest, Config       string
 		OCIv1                  struct{ Created time.Time }
 	}
 	if err := json.Unmarshal(text, &image); err != nil {
@@ -90,10 +98,32 @@ func findBuildah(ctx context.Context, name string) (*Source, error) {
 	if err != nil {
 		return nil, fmt.Errorf("buildah: %w", err)
 	}
-	return &Source{
+	found := &Source{
 		Store: Podman, Name: image.FromImage, ID: id, Created: image.OCIv1.Created,
 		read: saved(image.FromImage, "buildah", "push", "--quiet", image.FromImage, "docker-archive:/dev/stdout"),
-	}, nil
+	}
+	// The conversion to Docker's format would drop the health check that BuildKit puts into OCI images.
+	m, err := v1.ParseManifest(strings.NewReader(image.Manifest))
+	if err == nil && m.Config.MediaType == types.OCIConfigJSON && strings.Contains(image.Config, `"Healthcheck"`) {
+		found.read = func(ctx context.Context, s *scratch, _ Cluster, _ func(int64)) (files, error) {
+			return s.fromBuildah(ctx, image.FromImage)
+		}
+	}
+	return found, nil
+}
+
+// fromBuildah reads an image in the OCI format, which buildah cannot write to a pipe.
+func (s *scratch) fromBuildah(ctx context.Context, name string) (files, error) {
+	dir, err := os.MkdirTemp("", "warrenctl-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir) // the archive stays open
+	archive := filepath.Join(dir, "image.tar")
+	if _, err := output(ctx, "buildah", "push", "--quiet", "--disable-compression", name, "oci-archive:"+archive); err != nil {
+		return nil, fmt.Errorf("read %s: %w", name, err)
+	}
+	return s.openFile(ctx, archive, nil)
 }
 
 // saved returns a function that reads the output of a command that writes an archive.

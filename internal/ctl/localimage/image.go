@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -31,6 +32,8 @@ type Image struct {
 	// Manifests contains the image's manifest or index at the end. An index follows the manifests that it
 	// lists.
 	Manifests []Manifest
+	// LostHealthCheck is set if the image was built with HEALTHCHECK, but does not have it.
+	LostHealthCheck bool
 	// Blobs contains the configurations and layers, each only once.
 	Blobs []Blob
 	// Layers contains the layers by the digest of their uncompressed content.
@@ -312,6 +315,10 @@ func (b *builder) addImage(ctx context.Context, d v1.Descriptor, content []byte)
 	return b.addManifest(d, content)
 }
 
+// healthCheckStep matches the instruction HEALTHCHECK and its first word in the history of an image, as
+// buildah and BuildKit write it.
+var healthCheckStep = regexp.MustCompile(`^(?:/bin/sh -c #\(nop\) +)?HEALTHCHECK (\S+)`)
+
 // addConfig adds a configuration, and returns the digests of the uncompressed layers.
 func (b *builder) addConfig(ctx context.Context, d v1.Descriptor, name string) (diffIDs []v1.Hash, err error) {
 	content, err := b.files.read(ctx, name)
@@ -327,12 +334,21 @@ func (b *builder) addConfig(ctx context.Context, d v1.Descriptor, name string) (
 		RootFS struct {
 			DiffIDs []v1.Hash `json:"diff_ids"`
 		} `json:"rootfs"`
+		Config  struct{ Healthcheck *struct{} }
+		History []struct {
+			CreatedBy string `json:"created_by"`
+		}
 	}
 	if err := json.Unmarshal(content, &config); err != nil {
 		return nil, fmt.Errorf("the configuration %s: %w", d.Digest, err)
 	}
 	if config.OS != "" && config.OS != "unknown" && !slices.ContainsFunc(b.image.Platforms, config.Equals) { // attestations have unknown
 		b.image.Platforms = append(b.image.Platforms, config.Platform)
+	}
+	for _, step := range config.History {
+		if match := healthCheckStep.FindStringSubmatch(step.CreatedBy); match != nil {
+			b.image.LostHealthCheck = config.Config.Healthcheck == nil && !strings.Contains(match[1], "NONE")
+		}
 	}
 	return config.RootFS.DiffIDs, b.addBlob(d, inMemory(content))
 }
