@@ -36,6 +36,8 @@ type Image struct {
 	// Platforms are the platforms for which the image exists, as OS/ARCH or OS/ARCH/VARIANT. They
 	// are nil if they are not known.
 	Platforms []string
+	// Parts contains the digests of what the image consists of, such as the manifests of its platforms.
+	Parts []string
 	// Digest, MediaType and SizeBytes describe the manifest or index of the image.
 	Digest, MediaType string
 	SizeBytes         int64
@@ -70,7 +72,11 @@ func Resolve(ctx context.Context, image string, logins Logins) (Image, error) {
 			return err
 		}
 		found = Image{Digest: manifest.Digest.String(), MediaType: string(manifest.MediaType), SizeBytes: manifest.Size}
-		found.Platforms, _ = platformsOf(manifest)
+		var manifests map[string]string
+		found.Platforms, manifests = platformsOf(manifest)
+		for _, digests := range manifests {
+			found.Parts = append(found.Parts, strings.Split(digests, ",")...)
+		}
 		return nil
 	})
 	tag, tagged := ref.(name.Tag)

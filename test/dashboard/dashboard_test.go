@@ -184,6 +184,22 @@ func TestEveryViewOpens(t *testing.T) {
 	}
 }
 
+func TestNewTagDropsDigest(t *testing.T) {
+	c := start(t)
+	digest, other := "@sha256:"+strings.Repeat("a", 64), "@sha256:"+strings.Repeat("b", 64)
+	c.Create(t, "api", "api:1"+digest, 1)
+	b := open(t, c.Client)
+	for _, image := range []struct{ typed, want string }{{"api:2" + other, "api:2" + other}, {"api:2" + digest, "api:2"}} {
+		b.visit("/services/api")
+		b.sees("api:1" + digest)
+		b.do("enter an image", chromedp.SetValue("[aria-label=Image]", ""), chromedp.SendKeys("[aria-label=Image]", image.typed))
+		b.click("Update")
+		b.sees("warrenctl service update --image " + image.want + " api")
+	}
+	b.click("Update the image")
+	b.sees("Image\napi:2\n")
+}
+
 // A change first shows its dry run and the command, and then happens.
 func TestActions(t *testing.T) {
 	c := start(t)

@@ -96,7 +96,8 @@ func (f *imageFlags) resolve(ctx context.Context, s *Session, image string, quie
 const lookups = 32
 
 // lookUp asks the registries for the digests of images, unless it has already asked for them. It
-// prints a note about the images whose digest is not known, unless quiet is set.
+// prints a note about the images whose digest is not known, unless quiet is set. It warns of
+// digests that do not belong to their tags.
 func (f *imageFlags) lookUp(ctx context.Context, s *Session, images []string, quiet bool) {
 	if f.resolved == nil {
 		f.resolved = map[string]registryclient.Image{}
@@ -106,6 +107,7 @@ func (f *imageFlags) lookUp(ctx context.Context, s *Session, images []string, qu
 		return asked
 	})
 	found, failed := make([]registryclient.Image, len(images)), make([]error, len(images))
+	warnings := make([]string, len(images))
 	var all errgroup.Group
 	all.SetLimit(lookups)
 	for i, image := range images {
@@ -113,8 +115,13 @@ func (f *imageFlags) lookUp(ctx context.Context, s *Session, images []string, qu
 			found[i], failed[i] = s.resolveImage(ctx, image, f.stack)
 			return nil
 		})
+		all.Go(func() error {
+			warnings[i] = s.digestWarning(ctx, image, f.stack)
+			return nil
+		})
 	}
 	_ = all.Wait() // the errors are in failed
+	s.warn(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }))
 	var reasons []string
 	unknown := map[string][]string{} // the images without a digest, by the reason
 	for i, image := range images {
@@ -153,7 +160,11 @@ func (s *Session) resolveImage(ctx context.Context, image, stack string) (regist
 			if found.GetStack() != "" && found.GetStack() != stack { // only that stack uses it
 				return registryclient.Image{Name: image}, nil
 			}
-			return registryclient.Image{Name: specs.WithDigest(image, found.GetDigest()), Platforms: found.GetPlatforms()}, nil
+			with := registryclient.Image{Name: specs.WithDigest(image, found.GetDigest()), Platforms: found.GetPlatforms()}
+			for _, blob := range found.GetBlobs() {
+				with.Parts = append(with.Parts, blob.GetDigest())
+			}
+			return with, nil
 		}
 	}
 	found, failed := registryclient.Resolve(ctx, image, registryclient.DockerLogins)

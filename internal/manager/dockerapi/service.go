@@ -288,6 +288,7 @@ func (h *Handler) updateService(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	warnings = append(warnings, h.digestWarnings(r, service.GetSpec(), spec)...)
 	update := &warrenv1.UpdateServiceRequest{Ref: service.GetMeta().GetId(), Spec: spec, Version: version, RecordUnchanged: true}
 	if stack := stackOf(service.GetSpec().GetLabels()); stack != "" && stack == stackOf(spec.GetLabels()) && !scales(service.GetSpec(), spec) {
 		more, err := h.deployPart(r.Context(), stack, &warrenv1.DeployStackRequest{

@@ -47,3 +47,11 @@ export function nodeState(n: Pick<NodeSummary, "state" | "availability">): [Tone
 	if (n.availability === NodeAvailability.PAUSE) return ["busy", "paused"];
 	return ["good", "ready"];
 }
+
+// chosenImage returns the image to run after the user has edited the field with the current image. If the name
+// or the tag has changed, the old digest is dropped: otherwise it would still run, under the new tag.
+export function chosenImage(current: string, typed: string): string {
+	const [name = "", digest] = typed.trim().split("@", 2);
+	const [oldName, oldDigest] = current.split("@", 2);
+	return digest === oldDigest && name !== oldName ? name : typed.trim();
+}

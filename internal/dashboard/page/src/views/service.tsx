@@ -14,7 +14,7 @@ import { type RevisionEntry, RolloutState, ServiceService } from "../gen/warren/
 import type { TaskUsage } from "../gen/warren/v1/system_pb.ts";
 import { type TaskEntry, TaskState } from "../gen/warren/v1/task_pb.ts";
 import { Logs } from "../logs.tsx";
-import { serviceState, taskState } from "../service.ts";
+import { chosenImage, serviceState, taskState } from "../service.ts";
 import { findService, needsHelp, tasksByService } from "../state.ts";
 import { quote, word } from "../text.ts";
 import { Age, Badge, Facts, Loaded, NodeLink, Page, Site, Table } from "../ui.tsx";
@@ -224,6 +224,7 @@ function Actions({ service: s }: { service: ServiceSummary }) {
 	const ref = s.name;
 	const scaling = useField(s.progress?.desired ?? 0);
 	const image = useField(s.image);
+	const chosen = chosenImage(s.image, image.value);
 	if (!may(ServiceService.method.updateService)) return null;
 	return (
 		<>
@@ -288,14 +289,14 @@ function Actions({ service: s }: { service: ServiceSummary }) {
 				/>
 				<Act
 					title="Update the image"
-					command={`warrenctl service update --image ${quote(image.value)} ${ref}`}
+					command={`warrenctl service update --image ${quote(chosen)} ${ref}`}
 					method={ServiceService.method.updateService}
 					request={() =>
 						change(s.id, (spec) => {
-							if (spec.container) spec.container = { ...spec.container, image: image.value };
+							if (spec.container) spec.container = { ...spec.container, image: chosen };
 						})
 					}
-					disabled={image.value === s.image || !image.value}
+					disabled={chosen === s.image || !chosen}
 				>
 					Update
 				</Act>
@@ -323,5 +324,9 @@ async function change(ref: string, edit: (spec: TaskSpec) => void) {
 	if (!spec?.task) return { ref };
 	const task = { ...spec.task };
 	edit(task);
-	return { ref, version: service?.meta?.version, spec: { ...spec, task } };
+	// A digest that the user has typed suspends automatic updates, as in warrenctl.
+	const image = task.container?.image ?? "";
+	const pins = image.includes("@") && image !== spec.task.container?.image;
+	const autoUpdate = spec.autoUpdate && pins ? { ...spec.autoUpdate, pinnedImage: image } : spec.autoUpdate;
+	return { ref, version: service?.meta?.version, spec: { ...spec, task, autoUpdate } };
 }
