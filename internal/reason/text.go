@@ -29,6 +29,8 @@ func Text(r *warrenv1.Reason) string {
 		return "unhealthy: " + Probes(r.GetHealth().GetFailures(), r.GetText())
 	case warrenv1.ReasonCode_REASON_CODE_PROGRAM_EXITED, warrenv1.ReasonCode_REASON_CODE_OUT_OF_MEMORY, warrenv1.ReasonCode_REASON_CODE_END_UNSEEN:
 		return exit(r)
+	case warrenv1.ReasonCode_REASON_CODE_HOOK_FAILED:
+		return hook(r)
 	case warrenv1.ReasonCode_REASON_CODE_NODE_DOWN, warrenv1.ReasonCode_REASON_CODE_NODE_REMOVED:
 		return node(r)
 	case warrenv1.ReasonCode_REASON_CODE_WAITS_FOR_SERVICE:

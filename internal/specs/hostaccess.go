@@ -18,6 +18,25 @@ var DefaultCapabilities = []string{
 // HostAccess returns the settings of a template that give its tasks access to their node, such as
 // "bind mount /srv/data". Several of these settings are enough to become root on the node.
 func HostAccess(task *warrenv1.TaskSpec) []string {
+	access := containerAccess(task)
+	add := func(settings ...string) {
+		for _, setting := range settings {
+			if !slices.Contains(access, setting) {
+				access = append(access, setting)
+			}
+		}
+	}
+	for _, step := range Containers(task)[1:] {
+		add(containerAccess(step)...)
+	}
+	if PrivilegedField(task) != "" {
+		add("privileged")
+	}
+	return access
+}
+
+// containerAccess is HostAccess without the settings of steps and hooks.
+func containerAccess(task *warrenv1.TaskSpec) []string {
 	var access []string
 	c := task.GetContainer()
 	if c.GetPrivileged() {

@@ -23,16 +23,20 @@ func (u *StackUse) Add(name string, spec *warrenv1.ServiceSpec, nodes int) {
 	if IsGlobal(spec) {
 		tasks = int64(nodes)
 	}
-	limits := spec.GetTask().GetLimits()
-	if limits.GetNanoCpus() == 0 {
-		u.NoCPULimit = name
-	}
-	if limits.GetMemoryBytes() == 0 {
-		u.NoMemoryLimit = name
+	var cpus, memory int64 // a task runs one of its containers at a time
+	for _, container := range Containers(spec.GetTask()) {
+		limits := container.GetLimits()
+		if limits.GetNanoCpus() == 0 {
+			u.NoCPULimit = name
+		}
+		if limits.GetMemoryBytes() == 0 {
+			u.NoMemoryLimit = name
+		}
+		cpus, memory = max(cpus, limits.GetNanoCpus()), max(memory, limits.GetMemoryBytes())
 	}
 	u.Tasks += tasks
-	u.NanoCPUs += tasks * limits.GetNanoCpus()
-	u.MemoryBytes += tasks * limits.GetMemoryBytes()
+	u.NanoCPUs += tasks * cpus
+	u.MemoryBytes += tasks * memory
 }
 
 // Check returns an error if a stack may use more than its quota.

@@ -142,6 +142,11 @@ func (r *containers) Start(_ context.Context, id string) (workload.Process, erro
 	}
 	c.running, c.started = true, time.Now()
 	switch {
+	case strings.HasPrefix(id, c.TaskID+"-s"): // a step of pre_start
+		r.ending.Go(func() {
+			_ = r.write(c.TaskID, warrenv1.OutputStream_OUTPUT_STREAM_STDOUT, "step of "+c.Image.Name) // see below
+			r.end(id, exitCode(c.Spec.GetContainer().GetArgs()))
+		})
 	case strings.Contains(c.Image.Name, crashImage), strings.Contains(c.Image.Name, brokenImage):
 		r.ending.Go(func() {
 			// The write fails if the task was removed in the meantime. The output of a removed task
@@ -153,6 +158,19 @@ func (r *containers) Start(_ context.Context, id string) (workload.Process, erro
 		r.ending.Go(func() { r.end(id, 0) })
 	}
 	return workload.Process{Pid: c.pid}, nil
+}
+
+// RunHook implements supervisor.Runtime.
+func (r *containers) RunHook(_ context.Context, h workload.Hook) (workload.Execution, error) {
+	return workload.Execution{Code: exitCode(h.Command.GetCommand()), Output: "the hook fails\n"}, nil
+}
+
+// exitCode returns the exit code of a step or a hook: only the command "fail" fails.
+func exitCode(command []string) uint32 {
+	if len(command) > 0 && command[0] == "fail" {
+		return 1
+	}
+	return 0
 }
 
 // end simulates that the program of a container ends with this exit code. It does nothing if the

@@ -242,7 +242,7 @@ func (s *Store) write(a *warrenv1.Assignment) (files workload.Secrets, missing s
 		}
 		values[u] = value
 		if u.GetEnv() == "" {
-			files.Files = append(files.Files, workload.SecretFile{Source: path, Target: specs.SecretTarget(u)})
+			files.Files = append(files.Files, workload.SecretFile{Source: path, Target: specs.SecretTarget(u), Step: u.GetStep()})
 			continue
 		}
 		if bytes.IndexByte(value, 0) >= 0 {

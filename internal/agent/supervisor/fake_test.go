@@ -41,6 +41,7 @@ type fakeRuntime struct {
 
 	starting, mostStarting int
 	startOrder             []string // task ids
+	hooks                  []string // containers and names
 	signals                []syscall.Signal
 	violations             []string
 }
@@ -51,7 +52,8 @@ type fakeContainer struct {
 	process workload.Process
 	started time.Time
 	exit    *workload.Exit
-	ghost   bool // the container is from before a reboot, so nobody knows the exit of its program
+	hooks   map[string]time.Time // when they were started, by name
+	ghost   bool                 // the container is from before a reboot, so nobody knows the exit of its program
 }
 
 func newFakeRuntime() *fakeRuntime {

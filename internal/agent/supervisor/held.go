@@ -91,7 +91,10 @@ func (t *task) prepare(c *container, a *warrenv1.Assignment) (workload.Image, er
 	if !t.waitForRemovals() { // an earlier agent process may have left a trial container
 		return image, t.ctx.Err()
 	}
-	return image, t.try(t.wanted, trial, progress)
+	if err := t.try(t.wanted, trial, progress); err != nil {
+		return image, err
+	}
+	return image, t.preStart(c, image, specs.EarlySteps(a.GetSpec()))
 }
 
 // try creates a trial container and removes it. So it finds everything that the runtime would refuse,
@@ -128,6 +131,13 @@ func (s *Supervisor) TryTask(ctx context.Context, a *warrenv1.Assignment, progre
 	image, err := s.pull(ctx, imageRef(a), progress)
 	if err != nil {
 		return err
+	}
+	for i, step := range a.GetSpec().GetPreStart() {
+		if name := step.GetContainer().GetImage(); name != "" && !doneForRevision(a, uint32(i+1)) {
+			if _, err := s.pull(ctx, specs.StepImage(name, a.GetSteps()), progress); err != nil {
+				return err
+			}
+		}
 	}
 	// The task is not assigned to this node. So if the agent is killed, the next one removes what has
 	// this id.

@@ -27,6 +27,9 @@ type Runtime interface {
 	Create(ctx context.Context, c workload.Container) (workload.Process, error)
 	// Start starts the program of a created container.
 	Start(ctx context.Context, id string) (workload.Process, error)
+	// RunHook runs a command in a container and waits for its end. It runs each name only once in a
+	// container: a later call, also of the next agent, returns the result of the first one.
+	RunHook(ctx context.Context, h workload.Hook) (workload.Execution, error)
 	// Signal sends a signal to the program. It returns nil if the program has ended.
 	Signal(ctx context.Context, id string, signal syscall.Signal) error
 	// StopSignal returns the signal that asks the program to stop.

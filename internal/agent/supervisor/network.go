@@ -10,7 +10,7 @@ import (
 )
 
 // serveAtOnce lets a task receive connections when its program has just started, if the task has
-// neither declared ports nor a health check. It reports whether the task receives connections now.
+// no declared ports, health check or post_start. It reports whether the task receives connections now.
 // Other tasks receive connections when watchPorts has found enough open ports and the first probe
 // has succeeded.
 func (t *task) serveAtOnce(c *container) bool {
@@ -26,11 +26,14 @@ func (t *task) serveAtOnce(c *container) bool {
 	default:
 		c.listens = !t.Network.Declares(t.id)
 	}
-	if c.overlay && c.listens && c.healthy {
+	if c.overlay && c.serves() {
 		t.Network.Serve(t.id)
 	}
-	return c.listens && c.healthy
+	return c.serves()
 }
+
+// serves reports whether the container can receive connections. The caller holds the task's serveMu.
+func (c *container) serves() bool { return c.listens && c.healthy && !c.hooking }
 
 // watchPorts watches on which declared ports the program listens, until the attempt ends or is
 // being stopped.
@@ -107,7 +110,7 @@ func (t *task) updateServing(c *container, known func(), changes ...func(*warren
 		return
 	}
 	known()
-	serves := c.listens && c.healthy
+	serves := c.serves()
 	switch {
 	case !c.overlay:
 	case !serves:
@@ -139,6 +142,8 @@ func (c *container) whyNotServing(health *warrenv1.TaskHealth) (string, *warrenv
 	switch {
 	case c.attachError != "":
 		why = &warrenv1.Reason{Code: warrenv1.ReasonCode_REASON_CODE_NOT_ATTACHED, Text: reason.Clip(c.attachError)}
+	case c.hookMessage != "":
+		return c.hookMessage, nil
 	case len(c.missing) > 0:
 		why = &warrenv1.Reason{
 			Code:    warrenv1.ReasonCode_REASON_CODE_NOT_LISTENING,

@@ -116,7 +116,7 @@ func restartDelay(policy *warrenv1.RestartPolicy, restarts uint32) time.Duration
 
 // failed reports whether an exit is a failure.
 func failed(exit ending) bool {
-	return exit.Code != 0 || exit.OOMKilled || exit.unseen || exit.unhealthy != "" || exit.abandoned
+	return exit.Code != 0 || exit.OOMKilled || exit.unseen || exit.unhealthy != "" || exit.abandoned || exit.hook != nil
 }
 
 // exitError returns the error text of an exit, or an empty string if the program succeeded.
@@ -132,6 +132,9 @@ func exitError(exit ending, limits *warrenv1.Resources) string {
 
 // exitReason returns the reason for an exit.
 func exitReason(exit ending, limits *warrenv1.Resources) *warrenv1.Reason {
+	if exit.hook != nil {
+		return exit.hook.why
+	}
 	how := &warrenv1.ExitReason{Code: exit.Code}
 	why := &warrenv1.Reason{Code: warrenv1.ReasonCode_REASON_CODE_PROGRAM_EXITED, Details: &warrenv1.Reason_Exit{Exit: how}}
 	switch {

@@ -1,6 +1,7 @@
 package supervisor
 
 import (
+	"cmp"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -20,10 +21,24 @@ func (t *task) resume() (*container, startPlan) {
 		t.cancel() // even if the manager has not received the end yet
 	}
 	var b startPlan
+	var step *workload.Found
+	var oldSteps []workload.Found
 	w := t.claim(t, func(found []workload.Found) *workload.Found {
+		step, found, oldSteps = t.stepToResume(found, assignment, progress.Status)
 		b = planStart(progress, assignment, found, time.Now())
-		return b.adopt
+		return cmp.Or(b.adopt, step)
 	})
+	for _, f := range oldSteps {
+		t.discard(f.ID, nil)
+	}
+	switch {
+	case step != nil && b.adopt == nil:
+		t.resumeStep(step, w)
+	case step != nil:
+		t.discard(step.ID, nil)
+	case len(oldSteps) > 0:
+		t.waitForRemovals() // the step may run again, with the same id
+	}
 	var counted *store.Commit
 	if b.adopt == nil && len(b.discard) > 0 {
 		// Before the containers are removed, record on disk that their attempt numbers are used.
@@ -63,13 +78,14 @@ func (t *task) adopt(f *workload.Found, w *watch, assignment *warrenv1.Assignmen
 	health := lastHealth(progress.Status, c)
 	c.healthy = c.check == nil || health.State == healthHealthy
 	c.listens = !c.overlay
+	c.hooking = c.hooking && (progress.Status.GetAttempt() != f.Attempt || !progress.Status.GetServing())
 	if _, running := t.advance(func(s *warrenv1.TaskStatus) {
 		defer func() {
 			if f.Running && c.check != nil {
 				s.Health = health.Message()
 			}
 			if f.Running && !c.overlay {
-				s.Serving = c.healthy
+				s.Serving = c.healthy && !c.hooking
 			}
 			c.listens, c.closed, c.acceptsIPv6 = c.listens || s.GetServing(), s.GetClosedPorts(), s.GetAcceptsIpv6()
 		}()
@@ -90,11 +106,12 @@ func (t *task) adopt(f *workload.Found, w *watch, assignment *warrenv1.Assignmen
 	}
 	t.resumeSecretSignals(assignment)
 	if c.overlay {
-		if !c.healthy {
+		if !c.healthy || c.hooking {
 			t.Network.Withdraw(t.id) // the earlier agent process may have been killed before it called Withdraw
 		}
 		t.attaching.Go(func() { t.reattachOverlay(c, assignment) })
 	}
 	t.probe(c, health)
+	t.postStart(c, assignment)
 	return c
 }

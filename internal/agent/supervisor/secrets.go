@@ -7,17 +7,26 @@ import (
 	"syscall"
 
 	"github.com/cuemby/warren/internal/agent/workload"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // writeSecrets writes the files of the task's secrets and configs for a new attempt.
 func (t *task) writeSecrets(c *container, a *warrenv1.Assignment) (workload.Secrets, error) {
+	return t.writeSecretsOf(0, c, a)
+}
+
+// writeSecretsOf writes all files, and returns those of one step of pre_start, or for the number 0, those
+// of the program.
+func (t *task) writeSecretsOf(step uint32, c *container, a *warrenv1.Assignment) (workload.Secrets, error) {
 	if len(a.GetSpec().GetContainer().GetSecrets()) == 0 {
 		return workload.Secrets{}, nil
 	}
 	t.secretsMu.Lock()
 	defer t.secretsMu.Unlock()
-	return t.Secrets.Write(t.wanted, a, func(progress string) { t.reportProgress(c, progress) })
+	all, err := t.Secrets.Write(t.wanted, a, func(progress string) { t.reportProgress(c, progress) })
+	all.Files = specs.OfStep(all.Files, step, func(f workload.SecretFile) (uint32, string) { return f.Step, f.Target })
+	return all, err
 }
 
 // rewriteSecrets gives a running program the new versions of the secrets and configs whose changes

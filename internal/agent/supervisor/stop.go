@@ -62,9 +62,19 @@ func (t *task) waitAccepted(c *container) {
 	}
 }
 
-// end sends the stop signal, waits for the grace period, and then sends SIGKILL. It returns false
-// if the agent stops first.
+// end runs pre_stop, and then ends the program. It returns false if the agent stops first.
 func (t *task) end(c *container, grace time.Duration) (ending, bool) {
+	if len(c.ended) == 0 {
+		if exit, ended := t.preStop(c); ended || t.ctx.Err() != nil {
+			return exit, ended
+		}
+	}
+	return t.signalAndWait(c, grace)
+}
+
+// signalAndWait sends the stop signal, waits for the grace period, and then sends SIGKILL. It returns
+// false if the agent stops first.
+func (t *task) signalAndWait(c *container, grace time.Duration) (ending, bool) {
 	select {
 	case exit := <-c.ended: // by itself
 		return exit, true

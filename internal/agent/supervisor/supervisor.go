@@ -96,6 +96,8 @@ type ending struct {
 	// abandoned is set if the supervisor stopped the program because the connection of its user has
 	// ended.
 	abandoned bool
+	// hook is set if the supervisor stopped the program because post_start has failed.
+	hook *hookFailure
 }
 
 // Start resumes the recorded tasks and runs the supervisor until ctx ends. The containers continue

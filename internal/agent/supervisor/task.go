@@ -1,6 +1,7 @@
 package supervisor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -71,7 +72,7 @@ type task struct {
 	secretsMu sync.Mutex
 	// attaching counts the goroutines that attach the current attempt or watch its ports.
 	attaching sync.WaitGroup
-	// probing counts the health checks that have not ended.
+	// probing counts the health checks and the runs of post_start that have not ended.
 	probing sync.WaitGroup
 
 	removed chan struct{} // closed when the last discarded container is removed; nil if there was none
@@ -158,15 +159,19 @@ type container struct {
 	user *User
 	// unhealthy receives a value if the program must be stopped because it is unhealthy.
 	unhealthy chan struct{}
+	// hookFailed receives a value if the program must be stopped because post_start has failed.
+	hookFailed chan *hookFailure
 
 	// serving is a context that is canceled when the container must receive no more connections and
 	// probes.
 	serving     context.Context
 	stopServing context.CancelFunc
 
-	// The task's serveMu guards these fields. The container receives connections when it listens
-	// and is healthy.
+	// The task's serveMu guards these fields. The container receives connections when it listens,
+	// is healthy, and has finished post_start.
 	listens, healthy bool
+	hooking          bool                 // post_start has not succeeded yet
+	hookMessage      string               // which command of post_start runs
 	attached         bool                 // this agent process has attached the task to the overlay
 	closed           []*warrenv1.TaskPort // see Ports
 	missing          []string             // see Ports
@@ -184,6 +189,7 @@ type container struct {
 
 func (t *task) newContainer(id string, attempt uint32, a *warrenv1.Assignment) *container {
 	c := &container{id: id, attempt: attempt, network: a.GetSpec().GetNetwork(), overlay: specs.OnOverlay(a.GetSpec()), unhealthy: make(chan struct{}, 1)}
+	c.hooking, c.hookFailed = len(a.GetSpec().GetPostStart()) > 0, make(chan *hookFailure, 1)
 	c.serving, c.stopServing = context.WithCancel(t.wanted)
 	return c
 }
@@ -385,6 +391,9 @@ func (t *task) tryStart(c *container, w *watch, a *warrenv1.Assignment) error {
 	if created.VolumeDirs, err = t.openVolumes(t.wanted, created, progress); err != nil {
 		return err
 	}
+	if err := t.preStart(c, pulled, uint32(len(a.GetSpec().GetPreStart()))); err != nil {
+		return err
+	}
 	if !t.starts.TryAcquire(1) {
 		waited := time.Now()
 		t.reportProgress(c, "waiting for its turn to start")
@@ -459,6 +468,7 @@ func (t *task) tryStart(c *container, w *watch, a *warrenv1.Assignment) error {
 		t.attaching.Go(func() { t.watchPorts(c) })
 	}
 	t.probe(c, health)
+	t.postStart(c, a)
 	t.log().Debug("started the program", "attempt", c.attempt, "pid", process.Pid)
 	return nil
 }
@@ -524,7 +534,7 @@ func (t *task) container(c *container, a *warrenv1.Assignment, image workload.Im
 		Image:        image,
 		Attachment:   attachment,
 		Volumes:      a.GetVolumes(),
-		Spec:         a.GetSpec(),
+		Spec:         specs.ForProgram(a.GetSpec()),
 	}
 }
 
@@ -537,6 +547,8 @@ func (t *task) waitForEnd(c *container) (ending, bool) {
 		return exit, true
 	case <-c.unhealthy:
 		return t.stopUnhealthy(c)
+	case failure := <-c.hookFailed:
+		return t.stopAfterHook(c, failure)
 	case <-c.user.gone():
 		return t.stopAbandoned(c)
 	case <-t.wanted.Done():
@@ -561,6 +573,7 @@ func (t *task) handleExit(c *container, exit ending) (startPlan, bool) {
 		s.Attempt, s.ContainerId, s.Pid, s.Exit, s.Message, s.Reason = c.attempt, c.id, 0, ended, "", nil
 	}
 	exit.unhealthy = stoppedUnhealthy(progress.Status, c)
+	exit.hook = cmp.Or(exit.hook, recordedFailure(progress.Status, c))
 	v := decideRestart(restartPolicy(spec), progress.Restarts, exit, exit.At.Sub(c.started))
 	// If the program of a job has ended by itself while it was drained, its result counts. Otherwise the
 	// job would run it again.
@@ -576,6 +589,9 @@ func (t *task) handleExit(c *container, exit ending) (startPlan, bool) {
 
 	if failed(exit) {
 		ended.LastOutput = t.Output.Tail(t.id, c.outputSince, lastLines, lastBytes)
+	}
+	if exit.hook != nil {
+		ended.LastOutput = cmp.Or(exit.hook.output, ended.GetLastOutput())
 	}
 	t.log().Info("the program ended", "attempt", c.attempt, "code", exit.Code, "oom", exit.OOMKilled,
 		"restart", !lifecycle.Ended(v.state), "delay", v.delay)

@@ -84,7 +84,11 @@ type Secrets struct {
 }
 
 // SecretFile is a file of the node that is mounted into a container.
-type SecretFile struct{ Source, Target string }
+type SecretFile struct {
+	Source, Target string
+	// Step is the same as SecretUse.step.
+	Step uint32
+}
 
 // Process is a container's first process. Pid is its id in the node's process namespace.
 type Process struct {

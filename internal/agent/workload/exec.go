@@ -1,6 +1,10 @@
 package workload
 
-import "time"
+import (
+	"time"
+
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
 
 // Exec is an additional program to run in a container.
 type Exec struct {
@@ -16,7 +20,7 @@ type Exec struct {
 	Timeout time.Duration
 }
 
-// Execution is the result of an Exec.
+// Execution is the result of an Exec or a Hook.
 type Execution struct {
 	Code     uint32
 	TimedOut bool
@@ -28,4 +32,16 @@ type Execution struct {
 	MissingProgram string
 	// Output is the last 4 KiB of stdout and stderr together.
 	Output string
+}
+
+// Hook is a command of post_start or pre_stop.
+type Hook struct {
+	Container, TaskID string
+	// Name identifies the command in the container.
+	Name    string
+	Command *warrenv1.Hook
+	// Spec is the template of the task.
+	Spec *warrenv1.TaskSpec
+	// Deadline is when the command is killed. Zero means never.
+	Deadline time.Time
 }

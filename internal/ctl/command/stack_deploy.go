@@ -193,7 +193,8 @@ func (c *StackDeploy) shareLogins(ctx context.Context, s *Session, images []stri
 	return nil
 }
 
-// stackTemplate is a service of a stack, or the job that a schedule of the stack starts.
+// stackTemplate is a service of a stack, the job that a schedule of the stack starts, or a step of
+// pre_start with its own image.
 type stackTemplate struct {
 	key  string // identifies the service or the schedule
 	spec *warrenv1.ServiceSpec
@@ -207,6 +208,14 @@ func stackTemplates(spec *warrenv1.StackSpec) []stackTemplate {
 	for _, schedule := range spec.GetSchedules() {
 		if job := schedule.GetJob(); job != nil {
 			all = append(all, stackTemplate{"schedule " + schedule.GetName(), job})
+		}
+	}
+	for _, t := range all { // the range ends before the added templates
+		for i, step := range t.spec.GetTask().GetPreStart() {
+			if step.GetContainer().GetImage() != "" {
+				own := &warrenv1.ServiceSpec{Task: &warrenv1.TaskSpec{Container: step.GetContainer()}}
+				all = append(all, stackTemplate{fmt.Sprintf("%s step %d", t.key, i+1), own})
+			}
 		}
 	}
 	return all

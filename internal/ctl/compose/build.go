@@ -96,8 +96,10 @@ func buildSecrets(project *types.Project) map[string]bool {
 		}
 	}
 	for _, service := range project.Services {
-		for _, secret := range service.Secrets {
-			delete(only, secret.Source)
+		for _, container := range containers(service) {
+			for _, secret := range container.Secrets {
+				delete(only, secret.Source)
+			}
 		}
 	}
 	return only

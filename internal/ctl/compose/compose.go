@@ -142,6 +142,9 @@ func nearest[V any](values map[string]V, field string) (v V) {
 // Load and `docker compose config` read it again with the same result.
 func (s *Stack) YAML() ([]byte, error) {
 	text, err := s.project.MarshalYAML()
+	if err == nil {
+		text, err = withStepResets(text)
+	}
 	if err != nil {
 		return nil, err
 	}

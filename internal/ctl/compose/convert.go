@@ -127,7 +127,7 @@ func (c *converter) unsupported() {
 			continue
 		}
 		var found []*entry
-		c.root.match(strings.Split(key.Path, "."), func(e *entry) {
+		key.each(c.root, func(e *entry) {
 			if e.keys == nil && e.items == nil && (e.value == nil || slices.Contains(key.Same, fmt.Sprint(e.value))) {
 				return
 			}
@@ -241,12 +241,14 @@ func (c *converter) objects(project *types.Project) {
 	usedNetworks := map[string]bool{}
 	usedVolumes := map[string]bool{} // the values report whether the stack needs the volumes
 	for name, service := range project.Services {
-		for network := range service.Networks {
-			usedNetworks[network] = true
-		}
-		for _, v := range service.Volumes {
-			if v.Type == types.VolumeTypeVolume {
-				usedVolumes[v.Source] = usedVolumes[v.Source] || !c.leftOut[name]
+		for _, container := range containers(service) {
+			for network := range container.Networks {
+				usedNetworks[network] = true
+			}
+			for _, v := range container.Volumes {
+				if v.Type == types.VolumeTypeVolume {
+					usedVolumes[v.Source] = usedVolumes[v.Source] || !c.leftOut[name]
+				}
 			}
 		}
 	}

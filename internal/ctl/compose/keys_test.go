@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/compose-spec/compose-go/v2/schema"
+	"github.com/compose-spec/compose-go/v2/tree"
 
 	"github.com/cuemby/warren/internal/ctl/compose"
 	"github.com/cuemby/warren/internal/ctl/specflags"
@@ -29,6 +30,9 @@ func TestAllKeysOfComposeSpecificationListed(t *testing.T) {
 	}
 	for _, path := range schema.AttributePaths() {
 		specified[string(path)] = true
+		if below, ok := strings.CutPrefix(string(path), "services.*.pre_start.[]."); ok && below != "per_replica" {
+			path = tree.Path("services.*." + below) // a step has the keys of a service
+		}
 		_, listed := known[string(path)]
 		for above := path.Parent(); !listed && above != ""; above = above.Parent() {
 			listed = known[string(above)].Use != compose.Applied

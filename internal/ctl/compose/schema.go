@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/compose-spec/compose-go/v2/schema"
+	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/santhosh-tekuri/jsonschema/v6/kind"
 	"golang.org/x/text/language"
@@ -45,7 +46,7 @@ func (r *reader) validate(f *file) {
 		if key.format == nil && key.number == nil {
 			continue
 		}
-		f.root.match(strings.Split(key.Path, "."), func(e *entry) {
+		key.each(f.root, func(e *entry) {
 			if e.keys != nil || e.items != nil || e.value == nil {
 				return
 			}
@@ -294,6 +295,12 @@ func unknownKey(path []string, key string, e *entry) string {
 
 // keysBelow returns the keys that the Compose specification allows directly below a path.
 func keysBelow(path []string) (keys []string) {
+	if len(path) >= 4 && path[0] == "services" && path[2] == "pre_start" { // a step has the keys of a container
+		keys = keysBelow(slices.Concat(path[:2], path[4:]))
+		if len(path) == 4 {
+			keys = slices.DeleteFunc(keys, func(key string) bool { return !slices.Contains(types.ContainerSpecAttributes, key) })
+		}
+	}
 	for _, k := range Keys {
 		if parts := strings.Split(k.Path, "."); len(parts) == len(path)+1 && sameParent(parts, path) {
 			keys = append(keys, parts[len(path)])

@@ -52,6 +52,7 @@ func (c *converter) service(key string, from *types.ServiceConfig) {
 	s.ports()
 	s.health()
 	s.logging()
+	s.hooks()
 	s.deploy()
 	if schedule != nil {
 		s.runAsJob()

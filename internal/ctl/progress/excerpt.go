@@ -1,6 +1,7 @@
 package progress
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -17,17 +18,27 @@ import (
 // excerptLines is how many lines of a failed migration or job a command prints at its end.
 const excerptLines = 10
 
-// excerpts returns the last output of the migrations and jobs because of which targets are stuck.
+// excerpts returns the last output of the migrations, jobs, steps and hooks because of which targets are stuck.
 func excerpts(ctx context.Context, c *client.Client, trackers []*Tracker) (all []error) {
 	var shown []string
 	for _, t := range trackers {
 		id, service := t.failedTask()
+		onlyHooks := id == "" && t.verdict == Stuck
+		if onlyHooks {
+			id, service = t.latest.GetProgress().GetReasonTaskId(), t.target.Name
+			if t.rests {
+				id = cmp.Or(t.rollout().GetReason().GetRollout().GetTaskId(), id)
+			}
+		}
 		if id == "" || slices.Contains(shown, service) {
 			continue
 		}
 		res, err := c.Tasks.GetTask(ctx, &warrenv1.GetTaskRequest{Ref: id})
 		task := res.GetEntry().GetTask()
-		switch lines := lastLines(task, excerptLines); {
+		hook := hookOutput(task)
+		switch lines := lastLines(cmp.Or(hook, task.GetStatus().GetExit().GetLastOutput()), excerptLines); {
+		case onlyHooks && hook == "":
+			continue
 		case connect.CodeOf(err) == connect.CodePermissionDenied:
 			all = append(all, &failure.ExcerptError{
 				Title: "Your role may not read logs. Other users see the output with `warrenctl service logs " + service + "`.",
@@ -65,9 +76,24 @@ func (t *Tracker) failedTask() (id, service string) {
 	return t.latest.GetProgress().GetReasonTaskId(), t.target.Name
 }
 
-// lastLines returns at most n lines that a task's program has printed before it ended.
-func lastLines(task *warrenv1.Task, n int) []string {
-	text := strings.TrimRight(task.GetStatus().GetExit().GetLastOutput(), "\r\n")
+// hookOutput returns the last output of a task's step or hook that has failed, or "".
+func hookOutput(task *warrenv1.Task) string {
+	status := task.GetStatus()
+	if status.GetState() == warrenv1.TaskState_TASK_STATE_FAILED && status.GetReason().GetHook() != nil {
+		return status.GetExit().GetLastOutput()
+	}
+	for _, i := range slices.Backward(status.GetIncidents()) { // the program was restarted
+		if i.GetKind() == warrenv1.IncidentKind_INCIDENT_KIND_EXIT && i.GetReason().GetHook() != nil {
+			_, lines, _ := strings.Cut(i.GetMessage(), "\n")
+			return lines
+		}
+	}
+	return ""
+}
+
+// lastLines returns at most n lines from the end of a task's output.
+func lastLines(text string, n int) []string {
+	text = strings.TrimRight(text, "\r\n")
 	if text == "" {
 		return nil
 	}

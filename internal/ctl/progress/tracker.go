@@ -449,7 +449,7 @@ func (t *Tracker) LastOutput(lines int) []string {
 	if t.Reason() == "" || t.lost != "" || t.culprit.GetEntry().GetTask().GetMeta().GetId() != t.latest.GetProgress().GetReasonTaskId() {
 		return nil
 	}
-	return lastLines(t.culprit.GetEntry().GetTask(), lines)
+	return lastLines(t.culprit.GetEntry().GetTask().GetStatus().GetExit().GetLastOutput(), lines)
 }
 
 // reasonAge returns how long ago the reason arose.

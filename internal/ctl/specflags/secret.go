@@ -17,7 +17,7 @@ import (
 // configs is of the given kind.
 func ofKind(kind warrenv1.SecretKind) func(protoreflect.Value) bool {
 	return func(v protoreflect.Value) bool {
-		return specs.SecretKindName(v.Message().Interface().(*warrenv1.SecretUse).GetKind()) == specs.SecretKindName(kind)
+		return ofProgram(v) && specs.SecretKindName(v.Message().Interface().(*warrenv1.SecretUse).GetKind()) == specs.SecretKindName(kind)
 	}
 }
 

@@ -266,7 +266,7 @@ func nodeAddresses(services []*warrenv1.ServiceEntry) []string {
 func ForbiddenPrivileges(services []*warrenv1.ServiceEntry) []string {
 	var names []string
 	for _, e := range services {
-		if spec := e.GetService().GetSpec(); spec.GetTask().GetContainer().GetPrivileged() && !e.GetService().GetRemoving() {
+		if spec := e.GetService().GetSpec(); specs.PrivilegedField(spec.GetTask()) != "" && !e.GetService().GetRemoving() {
 			names = append(names, spec.GetName())
 		}
 	}

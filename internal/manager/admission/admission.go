@@ -31,6 +31,9 @@ func Admit(s state.Snapshot, t *state.Transaction, before *warrenv1.Service, spe
 	if err := checkSettings(s, spec); err != nil {
 		return nil, err
 	}
+	if err := checkHooks(s, before.GetSpec(), spec); err != nil {
+		return nil, err
+	}
 	if spec, err = assignVolumes(s, t, before.GetSpec(), spec); err != nil {
 		return nil, err
 	}
@@ -84,6 +87,7 @@ func NewRevision(now state.Snapshot, s *warrenv1.Service, image Image) *warrenv1
 		Meta:      &warrenv1.Meta{Id: state.RevisionID(s.GetMeta().GetId(), s.GetRevision())},
 		ServiceId: s.GetMeta().GetId(), Number: s.GetRevision(), Task: s.GetSpec().GetTask(), WrittenBy: s.GetWrittenBy(),
 		ImagePlatforms: image.Platforms, ChosenImage: image.Chosen, RightsOf: image.RightsOf,
+		Steps: pushedStepImages(now, s.GetSpec()),
 	}
 	if image := s.GetSpec().GetTask().GetContainer().GetImage(); !strings.Contains(image, "@") {
 		if pushed := now.PushedFor(s.GetSpec().GetLabels()[specs.StackLabel], image); pushed != nil {

@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -13,7 +14,8 @@ import (
 // of replicas and other versions of their secrets and configs: it must remain possible to replace a
 // password.
 func checkPrivileged(s state.Snapshot, before, spec *warrenv1.ServiceSpec) error {
-	if !s.Cluster().GetSpec().GetForbidPrivileged() || !spec.GetTask().GetContainer().GetPrivileged() {
+	field := specs.PrivilegedField(spec.GetTask())
+	if !s.Cluster().GetSpec().GetForbidPrivileged() || field == "" {
 		return nil
 	}
 	if before != nil {
@@ -26,7 +28,7 @@ func checkPrivileged(s state.Snapshot, before, spec *warrenv1.ServiceSpec) error
 		}
 	}
 	var broken problems
-	broken.add("privileged", "task.container.privileged",
+	broken.add("privileged", field,
 		"this cluster forbids privileged containers: give the program only what it needs (--cap-add, --device; in Compose files cap_add, devices), or let an admin allow them with `warrenctl cluster update --privileged on`")
 	return broken.err()
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/scheduler"
 	"github.com/cuemby/warren/internal/manager/schedules"
 	"github.com/cuemby/warren/internal/manager/stacks"
+	"github.com/cuemby/warren/internal/manager/steps"
 )
 
 // Dependencies contains the values that the constructors of control loops need. To read only the
@@ -45,6 +46,7 @@ func New(d Dependencies) []loop.Loop {
 		rollout.New(d.NewID, d.LeadingSince),
 		autoupdate.New(),
 		dependencies.New(),
+		steps.New(),
 		scheduler.New(d.NewID),
 		addressing.New(),
 		liveness.New(d.LeadingSince),

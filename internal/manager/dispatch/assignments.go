@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"fmt"
 	"iter"
 	"log/slog"
 
@@ -31,12 +32,17 @@ type sentState struct {
 	image string
 	// secrets lists the versions of the secrets that the task follows (see secretVersions).
 	secrets string
+	// steps describes Revision.steps. Only tasks that have not started receive its changes.
+	steps string
 }
 
 func stateToSend(s state.Snapshot, t *warrenv1.Task) sentState {
 	now := stateWithoutImage(t)
 	revision := s.Revision(t.GetServiceId(), t.GetRevision())
 	now.image = revision.GetImageDigest()
+	if p := revision.GetSteps(); p != nil {
+		now.steps = fmt.Sprintln(p.GetDone(), p.GetRunner(), p.GetFailedAt().AsTime().UnixNano(), len(p.GetDigests()))
+	}
 	if !lifecycle.Ended(t.GetStatus().GetState()) {
 		now.secrets = versionsKey(secretVersions(s, revision.GetTask()))
 	}
@@ -182,5 +188,6 @@ func (l *sentAssignments) assignment(s state.Snapshot, t *warrenv1.Task) *warren
 		Task: t, Spec: spec, ImageDigest: revision.GetImageDigest(), SecretVersions: secretVersions(s, spec),
 		Volumes: volumes, StoredVolumes: storedVolumes(s, t.GetNodeId(), volumes), ServiceLabels: templateLabels(s, t, spec),
 		Kill: mustKill(s, t, spec, volumes), Stack: service.GetSpec().GetLabels()[specs.StackLabel], Job: job,
+		Steps: revision.GetSteps(),
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/liveness"
@@ -400,11 +402,11 @@ func (l *leadership) markChange(now state.Snapshot, c state.Change) {
 }
 
 // markRevisionChange marks the tasks of a revision when the digest of the revision's image becomes
-// known. It marks only tasks that are not running yet, because they must run exactly this image.
+// known, or its steps advance. It marks only tasks that are not running yet, because only they need this.
 func (l *leadership) markRevisionChange(now state.Snapshot, c state.Change) {
 	before, _ := c.Before.(*warrenv1.Revision)
 	after, _ := c.After.(*warrenv1.Revision)
-	if after == nil || before.GetImageDigest() == after.GetImageDigest() {
+	if after == nil || before.GetImageDigest() == after.GetImageDigest() && proto.Equal(before.GetSteps(), after.GetSteps()) {
 		return
 	}
 	for task := range now.TasksByService(after.GetServiceId()) {

@@ -40,8 +40,8 @@ func (d *Dispatcher) GetRegistryLogin(ctx context.Context, req *warrenv1.GetRegi
 // image of the registry.
 func (d *Dispatcher) pullsFrom(s state.Snapshot, node, registry string) bool {
 	for t := range s.TasksByNode(node) {
-		image := s.Revision(t.GetServiceId(), t.GetRevision()).GetTask().GetContainer().GetImage()
-		if !lifecycle.Ended(t.GetStatus().GetState()) && specs.ImageRegistry(image) == registry {
+		template := s.Revision(t.GetServiceId(), t.GetRevision()).GetTask()
+		if !lifecycle.Ended(t.GetStatus().GetState()) && specs.UsesRegistry(template, registry) {
 			return true
 		}
 	}

@@ -48,10 +48,10 @@ func mergeMap(current, before, after protoreflect.Map) {
 // identity contains, for each message that is an element of a list, the fields that tell which element
 // it is. They do not change when a program changes the element.
 var identity = map[protoreflect.Name][]protoreflect.Name{
-	"Mount":             {"target"},
+	"Mount":             {"target", "step"},
 	"PortSpec":          {"protocol", "target", "published"},
 	"NetworkAttachment": {"network"},
-	"SecretUse":         {"kind", "name"},
+	"SecretUse":         {"kind", "name", "step"},
 	"Ulimit":            {"name"},
 	"HostEntry":         {"name", "address"},
 }

@@ -26,12 +26,16 @@ func full() *warrenv1.ServiceSpec {
 				Mounts: []*warrenv1.Mount{
 					{Type: warrenv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data"},
 					{Type: warrenv1.MountType_MOUNT_TYPE_TMPFS, Target: "/tmp", TmpfsMode: 0o1777, TmpfsOptions: []string{"uid=5"}},
+					{Type: warrenv1.MountType_MOUNT_TYPE_VOLUME, Source: "seed", Target: "/data", Step: 1},
 				},
 				Secrets: []*warrenv1.SecretUse{
 					{Kind: warrenv1.SecretKind_SECRET_KIND_CONFIG, Name: "conf", Target: "/etc/conf", Version: 4},
+					{Kind: warrenv1.SecretKind_SECRET_KIND_SECRET, Name: "key", Step: 1},
 					{Kind: warrenv1.SecretKind_SECRET_KIND_SECRET, Name: "key", Env: "KEY", OnChange: warrenv1.SecretChangeAction_SECRET_CHANGE_ACTION_NONE},
 				},
 			},
+			PreStart:  []*warrenv1.Step{{Container: &warrenv1.ContainerSpec{Args: []string{"migrate"}}}},
+			PostStart: []*warrenv1.Hook{{Command: []string{"warm"}}}, PreStop: []*warrenv1.Hook{{Command: []string{"flush"}}},
 			Limits:  &warrenv1.Resources{MemoryBytes: 100 << 20, MemorySwapBytes: 150 << 20},
 			Restart: &warrenv1.RestartPolicy{MaxDelay: durationpb.New(time.Minute)},
 			Health:  &warrenv1.HealthCheck{Probe: &warrenv1.HealthCheck_Http{Http: &warrenv1.HttpProbe{Port: 80}}, Interval: durationpb.New(time.Second)},
@@ -64,7 +68,7 @@ func TestUpdateChangesOnlyWhatDiffers(t *testing.T) {
 			s.TaskTemplate.ContainerSpec.Mounts = s.TaskTemplate.ContainerSpec.Mounts[1:]
 		}, func(s *warrenv1.ServiceSpec) { s.Task.Container.Mounts = s.Task.Container.Mounts[1:] }},
 		"mount made read-only": {57, func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Mounts[1].ReadOnly = true }, func(s *warrenv1.ServiceSpec) { s.Task.Container.Mounts[1].ReadOnly = true }},
-		"secret removed":       {57, func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Secrets = nil }, func(s *warrenv1.ServiceSpec) { s.Task.Container.Secrets = s.Task.Container.Secrets[:1] }},
+		"secret removed":       {57, func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Secrets = nil }, func(s *warrenv1.ServiceSpec) { s.Task.Container.Secrets = s.Task.Container.Secrets[:2] }},
 		"port added": {57, func(s *swarm.ServiceSpec) {
 			s.EndpointSpec.Ports = append(s.EndpointSpec.Ports, swarm.PortConfig{TargetPort: 443, PublishedPort: 8443})
 		}, func(s *warrenv1.ServiceSpec) {

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -86,7 +87,7 @@ func orEmpty[K comparable, V any](m map[K]V) map[K]V {
 }
 
 func (n *names) taskToDocker(t *warrenv1.TaskSpec) swarm.TaskSpec {
-	c := t.GetContainer()
+	c := specs.ForProgram(t).GetContainer()
 	spec := &swarm.ContainerSpec{
 		Image: c.GetImage(), Labels: c.GetLabels(), Command: c.GetCommand(), Args: c.GetArgs(), Hostname: c.GetHostname(), Env: c.GetEnv(), Dir: c.GetWorkdir(),
 		User: c.GetUser(), Groups: c.GetGroups(), StopSignal: c.GetStopSignal(), TTY: c.GetTty(), OpenStdin: c.GetStdin(), ReadOnly: c.GetReadOnly(),

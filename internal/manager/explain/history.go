@@ -315,6 +315,8 @@ func incidentWords(kind warrenv1.IncidentKind) string {
 		return "could not be started"
 	case warrenv1.IncidentKind_INCIDENT_KIND_CHILD_KILLED:
 		return "lost a process"
+	case warrenv1.IncidentKind_INCIDENT_KIND_PRE_STOP_FAILED:
+		return "was stopped all the same"
 	}
 	return "had an incident" // a kind that only later versions know
 }

@@ -125,7 +125,7 @@ func (s sources) serviceCauses(service *warrenv1.Service, p *warrenv1.ServicePro
 			remedy:  fmt.Sprintf("to use this data, remove the service and its own volume %[1]s, run `warrenctl volume adopt --node %[2]s %[1]s`, and create the service again; otherwise delete it: `warrenctl volume rm --node %[2]s %[1]s`", name, node),
 		})
 	}
-	if s.Cluster().GetSpec().GetForbidPrivileged() && service.GetSpec().GetTask().GetContainer().GetPrivileged() {
+	if s.Cluster().GetSpec().GetForbidPrivileged() && specs.PrivilegedField(service.GetSpec().GetTask()) != "" {
 		all.add(cause{
 			rank: surroundings, key: "privileged",
 			message: "runs privileged containers, which the cluster forbids now: they keep running, but the service cannot be changed",

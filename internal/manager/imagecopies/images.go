@@ -1,6 +1,7 @@
 package imagecopies
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/cuemby/warren/internal/manager/placement"
@@ -54,13 +55,8 @@ func ofService(s state.Snapshot, service *warrenv1.Service) (images []Image) {
 	}
 	for _, number := range []uint64{service.GetRevision(), service.GetPreviousRevision()} {
 		revision := s.Revision(id, number)
-		name, digest := pinned(revision)
-		if digest == "" || len(images) > 0 && images[0].Digest == digest {
-			continue
-		}
 		rules := allowed.ForImage(revision.GetImagePlatforms())
-		images = append(images, Image{
-			Name: name, Digest: digest,
+		image := Image{
 			Admits: func(n *warrenv1.Node) bool { return rules.Admits(n) && rules.OnPlatform(n) },
 			Runs: func(node string) bool {
 				for t := range s.TasksByNode(node) {
@@ -70,7 +66,14 @@ func ofService(s state.Snapshot, service *warrenv1.Service) (images []Image) {
 				}
 				return false
 			},
-		})
+		}
+		own, _ := pinned(revision)
+		for _, image.Name = range append([]string{own}, specs.StepImages(revision)...) {
+			_, image.Digest, _ = strings.Cut(image.Name, "@")
+			if image.Digest != "" && !slices.ContainsFunc(images, func(other Image) bool { return other.Digest == image.Digest }) {
+				images = append(images, image)
+			}
+		}
 	}
 	return images
 }

@@ -152,5 +152,5 @@ func Arriving(s state.Snapshot, node string) (images []string) {
 // imagesOf returns the images that a task of a revision pulls, with their digests if these are known.
 func imagesOf(revision *warrenv1.Revision) []string {
 	name, _ := pinned(revision)
-	return []string{cmp.Or(name, revision.GetTask().GetContainer().GetImage())}
+	return append(specs.StepImages(revision), cmp.Or(name, revision.GetTask().GetContainer().GetImage()))
 }

@@ -107,6 +107,9 @@ func needs(s state.Snapshot, node string, image *warrenv1.LocateStart) bool {
 			continue
 		}
 		revision := s.Revision(t.GetServiceId(), t.GetRevision())
+		if among(specs.StepImages(revision), image) {
+			return true
+		}
 		if digest := revision.GetImageDigest(); digest != "" {
 			if digest == image.GetDigest() {
 				return true
@@ -122,7 +125,12 @@ func needs(s state.Snapshot, node string, image *warrenv1.LocateStart) bool {
 
 // expects reports whether the node gets the image for a task that is not assigned to it yet.
 func (s *Sources) expects(now state.Snapshot, node string, image *warrenv1.LocateStart) bool {
-	return s.Expected != nil && slices.ContainsFunc(s.Expected(now, node), func(expected string) bool {
+	return s.Expected != nil && among(s.Expected(now, node), image)
+}
+
+// among reports whether one of the names refers to the image: by its digest if it has one.
+func among(names []string, image *warrenv1.LocateStart) bool {
+	return slices.ContainsFunc(names, func(expected string) bool {
 		if _, digest, pinned := strings.Cut(expected, "@"); pinned {
 			return digest == image.GetDigest()
 		}

@@ -28,7 +28,8 @@ const (
 	startTime = 2 * time.Minute
 	// A program is in a crash loop if it has ended loopEnds times in a row in the same way, and
 	// loopTime lies between the first and the last of these ends. With the usual restart delays, this
-	// is the eighth end. After that, Warren tries only once a minute.
+	// is the eighth end. After that, Warren tries only once a minute. For a failed step or hook, the
+	// number is enough.
 	loopEnds = 3
 	loopTime = time.Minute
 	// Nodes report only the last ten ends of a task. If the restart delays are very short, these cover
@@ -131,7 +132,7 @@ func crashLoop(service *warrenv1.Service, in *slot.Slot) *obstacle {
 		return nil
 	}
 	at := last.GetAt().AsTime()
-	if at.Sub(first) < loopTime && last.GetAttempt() < loopAttempts {
+	if at.Sub(first) < loopTime && last.GetAttempt() < loopAttempts && last.GetReason().GetHook() == nil {
 		return nil
 	}
 	return &obstacle{last.GetReason(), at, true}

@@ -121,12 +121,13 @@ func (o operator) checkValue(before, after *warrenv1.Secret) error {
 // use another image after its next restart.
 func (o operator) checkImages(then state.Snapshot) error {
 	for p := range programs(o.Snapshot) {
-		image := p.task.GetContainer().GetImage()
-		if strings.Contains(image, "@") || o.PushedFor(p.stack, image).GetDigest() == then.PushedFor(p.stack, image).GetDigest() {
-			continue
-		}
-		if why := o.moreRights(p, true); why != "" {
-			return refusal.Errorf(refusal.Forbidden, "%s uses image %s, and %s to replace or remove the image, or push another tag", p.name, image, why)
+		for _, image := range specs.Images(p.task) {
+			if strings.Contains(image, "@") || o.PushedFor(p.stack, image).GetDigest() == then.PushedFor(p.stack, image).GetDigest() {
+				continue
+			}
+			if why := o.moreRights(p, true); why != "" {
+				return refusal.Errorf(refusal.Forbidden, "%s uses image %s, and %s to replace or remove the image, or push another tag", p.name, image, why)
+			}
 		}
 	}
 	return nil

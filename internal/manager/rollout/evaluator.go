@@ -110,7 +110,7 @@ func (e *evaluator) failed(t *warrenv1.Task) bool {
 		if !b.started.IsZero() {
 			since = b.started
 		}
-		if counts := !older || !b.at.Before(e.ignoreBefore); counts && (e.unlimited || b.at.Sub(since) < failureWindow) {
+		if counts := !older || !b.at.Before(e.ignoreBefore); counts && (e.unlimited || b.hook || b.at.Sub(since) < failureWindow) {
 			return true
 		}
 		before = b.at
@@ -124,6 +124,8 @@ type incident struct {
 	// before the start does not count, because the node may have pulled the image for longer than
 	// failureWindow.
 	started, at time.Time
+	// hook is set if pre_start or post_start has failed. The task has not served, however long this took.
+	hook bool
 }
 
 // incidentsOf returns a task's incidents that may be failures, oldest first.
@@ -138,7 +140,7 @@ func incidentsOf(status *warrenv1.TaskStatus, ended bool) []incident {
 		default:
 			continue
 		}
-		b := incident{at: i.GetAt().AsTime()}
+		b := incident{at: i.GetAt().AsTime(), hook: i.GetReason().GetHook() != nil}
 		if i.GetStartedAt() != nil {
 			b.started = i.GetStartedAt().AsTime()
 		}

@@ -42,6 +42,20 @@ func TestImagePullTimeNotCountedInFailureWindow(t *testing.T) {
 	}
 }
 
+func TestLateFailureOfHookFailsRollout(t *testing.T) {
+	task := statetest.Task("a", "web", 1, "n1", func(t *warrenv1.Task) {
+		t.Status.Attempt = 2
+		t.Status.Incidents = []*warrenv1.Incident{{
+			Kind: warrenv1.IncidentKind_INCIDENT_KIND_EXIT, Attempt: 1,
+			StartedAt: timestamppb.New(statetest.Epoch), At: timestamppb.New(statetest.Epoch.Add(time.Minute)),
+			Reason: &warrenv1.Reason{Details: &warrenv1.Reason_Hook{Hook: &warrenv1.HookReason{}}},
+		}}
+	})
+	if e := (evaluator{failureWindow: 5 * time.Second}); !e.failed(task) {
+		t.Error("a hook that fails after the monitor time does not count")
+	}
+}
+
 // A task whose program opens and closes ports causes a status report each time. These reports must
 // not restart the monitor time.
 func TestPortReportsDoNotRestartMonitorTimeOfTask(t *testing.T) {

@@ -66,3 +66,13 @@ func parseCapabilities(field string, given, known []string) (names []string, all
 	}
 	return names, all, nil
 }
+
+// MakePrivileged gives an additional process of a container all capabilities, and removes its AppArmor
+// profile, as `docker exec --privileged` does. The container's seccomp filter and devices stay.
+func MakePrivileged(process *specs.Process, host Host) (err error) {
+	if process.ApparmorProfile != "" {
+		process.ApparmorProfile = "unconfined"
+	}
+	process.Capabilities, err = buildCapabilities([]string{"ALL"}, nil, host)
+	return err
+}

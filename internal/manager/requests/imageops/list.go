@@ -128,7 +128,14 @@ func usersOf(s state.Snapshot) func(*warrenv1.Image) []string {
 		if pushed := s.PushedAs(image); pushed != nil {
 			byName[pushed.GetMeta().GetId()] = append(byName[pushed.GetMeta().GetId()], name)
 		}
-		if revision := s.Revision(service.GetMeta().GetId(), service.GetRevision()); revision.GetImageDigest() != "" {
+		revision := s.Revision(service.GetMeta().GetId(), service.GetRevision())
+		for _, image := range specs.StepImages(revision) {
+			if _, digest, known := strings.Cut(image, "@"); known {
+				key := specs.ImageRepository(image) + "@" + digest
+				byDigest[key] = append(byDigest[key], name)
+			}
+		}
+		if revision.GetImageDigest() != "" {
 			key := specs.ImageRepository(image) + "@" + revision.GetImageDigest()
 			byDigest[key] = append(byDigest[key], name)
 		}

@@ -105,11 +105,13 @@ func receivedBy(s state.Snapshot, n *warrenv1.Node) *warrenv1.ReceivedSecrets {
 		}
 	}
 	for t := range s.TasksByNode(n.GetMeta().GetId()) {
-		container := s.Revision(t.GetServiceId(), t.GetRevision()).GetTask().GetContainer()
-		for _, u := range container.GetSecrets() {
+		template := s.Revision(t.GetServiceId(), t.GetRevision()).GetTask()
+		for _, u := range template.GetContainer().GetSecrets() {
 			add(requests.SecretIDOf(u), u.GetVersion())
 		}
-		add(specs.SecretID(warrenv1.SecretKind_SECRET_KIND_REGISTRY_LOGIN, specs.ImageRegistry(container.GetImage())), 0)
+		for _, image := range specs.Images(template) {
+			add(specs.SecretID(warrenv1.SecretKind_SECRET_KIND_REGISTRY_LOGIN, specs.ImageRegistry(image)), 0)
+		}
 	}
 	if netconfig.ReceivesKeys(s, n) {
 		received = specs.MergeReceived(received, &warrenv1.ReceivedSecrets{WebKeys: new(s.Cluster().GetWebKeys().GetGeneration())})
@@ -215,7 +217,7 @@ func exposedSecret(s state.Snapshot, id string) *warrenv1.ExposedSecret {
 	e.Services, e.Schedules = requests.ServicesUsing(s, id), requests.SchedulesUsing(s, id)
 	for service := range s.Services() {
 		spec := service.GetSpec()
-		if e.GetKind() == warrenv1.SecretKind_SECRET_KIND_REGISTRY_LOGIN && specs.ImageRegistry(spec.GetTask().GetContainer().GetImage()) == e.GetName() {
+		if e.GetKind() == warrenv1.SecretKind_SECRET_KIND_REGISTRY_LOGIN && specs.UsesRegistry(spec.GetTask(), e.GetName()) {
 			e.Services = append(e.Services, spec.GetName())
 		}
 		for _, r := range spec.GetRoutes() {

@@ -25,7 +25,12 @@ func CheckService(before, spec *warrenv1.ServiceSpec) error {
 	if spec.GetName() == "" {
 		broken = append(broken, reason.NewProblem("service.name", specs.NameRule, "spec.name"))
 	}
-	broken = append(broken, checkImage(spec.GetTask().GetContainer().GetImage())...)
+	broken = append(broken, checkImage("spec.task", spec.GetTask().GetContainer().GetImage())...)
+	for i, step := range spec.GetTask().GetPreStart() {
+		if image := step.GetContainer().GetImage(); image != "" {
+			broken = append(broken, checkImage(fmt.Sprintf("spec.task.pre_start[%d]", i), image)...)
+		}
+	}
 	for _, p := range specs.CheckChange(before, spec) {
 		broken = append(broken, reason.NewProblem(p.Rule, p.Message, "spec."+p.Field))
 	}
@@ -41,7 +46,8 @@ func CheckService(before, spec *warrenv1.ServiceSpec) error {
 	return nil
 }
 
-func checkImage(image string) []reason.Problem {
+// checkImage checks the image of the container in the field `parent`.
+func checkImage(parent, image string) []reason.Problem {
 	if isImage(image) {
 		return nil
 	}
@@ -53,7 +59,7 @@ func checkImage(image string) []reason.Problem {
 	} else {
 		message += "write NAME[:TAG][@DIGEST], such as nginx:1.27 or registry.example:5000/team/app:2"
 	}
-	return []reason.Problem{reason.NewProblem("image", message, "spec.task.container.image")}
+	return []reason.Problem{reason.NewProblem("image", message, parent+".container.image")}
 }
 
 func isImage(image string) bool {

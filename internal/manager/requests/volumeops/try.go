@@ -66,6 +66,7 @@ func (m *volumeMove) tryTask(ctx context.Context, s state.Snapshot, t *warrenv1.
 	stream, err := m.service.Exchange.Open(ctx, m.to, &warrenv1.OpenStream{Purpose: &warrenv1.OpenStream_TryTask{
 		TryTask: &warrenv1.TryTaskPurpose{Assignment: &warrenv1.Assignment{
 			Task: t, Spec: revision.GetTask(), ImageDigest: revision.GetImageDigest(), Volumes: slot.Volumes(s, t, revision.GetTask()),
+			Steps: revision.GetSteps(),
 		}},
 	}})
 	if err != nil {

@@ -1,0 +1,47 @@
+package admission
+
+import (
+	"strings"
+
+	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/specs"
+	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// checkHooks refuses the first hooks of a service while the managers run different versions. A leader
+// that does not know hooks would send the tasks to agents that ignore them.
+func checkHooks(s state.Snapshot, before, spec *warrenv1.ServiceSpec) error {
+	if !specs.HasHooks(spec.GetTask()) || specs.HasHooks(before.GetTask()) || spec.GetLabels()[specs.ScheduleLabel] != "" {
+		return nil
+	}
+	var first *statev1.Member
+	for m := range s.Members() {
+		if first == nil {
+			first = m
+		}
+		if m.GetVersion() != first.GetVersion() {
+			return refusal.Errorf(refusal.NotPossibleNow,
+				"%s can be used when all managers run the same version, but %s and %s differ: upgrade the older one",
+				specs.FeatureName(warrenv1.AgentFeature_AGENT_FEATURE_HOOKS), first.GetHostname(), m.GetHostname())
+		}
+	}
+	return nil
+}
+
+// pushedStepImages returns the record of a new revision's steps with the digests of the pushed images
+// that they name, or nil if there are none.
+func pushedStepImages(s state.Snapshot, spec *warrenv1.ServiceSpec) *warrenv1.StepProgress {
+	digests := map[string]string{}
+	for _, image := range specs.Images(spec.GetTask())[1:] {
+		pushed := s.PushedFor(spec.GetLabels()[specs.StackLabel], image)
+		if pushed != nil && !strings.Contains(image, "@") {
+			digests[image] = pushed.GetDigest()
+		}
+	}
+	if len(digests) == 0 {
+		return nil
+	}
+	return &warrenv1.StepProgress{Digests: digests}
+}
