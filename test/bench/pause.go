@@ -21,7 +21,7 @@ import (
 
 const (
 	// askPause is the time between two requests, and so the precision of a measured pause.
-	askPause = 2 * time.Millisecond
+	askPause = 5 * time.Millisecond
 	// askAtMost limits a request. Otherwise a lost packet would be sent again only after a second.
 	askAtMost = 50 * time.Millisecond
 )
@@ -47,6 +47,8 @@ func measurePause(ctx context.Context, b *bench) (err error) {
 	}
 	s := served("db", b.machine.image)
 	s.GetReplicated().Replicas = 1
+	// Another node would get a second copy of each image, with the processors and the disk of this one.
+	s.Placement.Constraints = []string{"node.hostname == " + c.agents[0].name}
 	s.Task.Container.Mounts = []*warrenv1.Mount{{Type: warrenv1.MountType_MOUNT_TYPE_VOLUME, Source: "db", Target: "/data"}}
 	s.Update = &warrenv1.UpdatePolicy{Order: warrenv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST, Monitor: durationpb.New(0)}
 	if err := errors.Join(c.create(ctx, s), c.converged(ctx, "db")); err != nil {
@@ -159,7 +161,15 @@ func askUntilAnswer(ctx context.Context, from netns.NsHandle, url string) error 
 	defer cancel()
 	asker := &http.Client{Timeout: askAtMost, Transport: &http.Transport{
 		DisableKeepAlives: true,
-		DialContext:       func(ctx context.Context, _, addr string) (net.Conn, error) { return dial(ctx, from, addr) },
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+			c, err := dial(ctx, from, addr)
+			if tcp, is := c.(*net.TCPConn); is {
+				// The kernel tracks a connection for 10 s after a reset, and for 2 min otherwise. All nodes
+				// share this table here, and each of them reads it when a task stops.
+				_ = tcp.SetLinger(0)
+			}
+			return c, err
+		},
 	}}
 	for {
 		err := askOnce(ctx, asker, url)

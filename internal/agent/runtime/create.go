@@ -186,6 +186,7 @@ func (r *Runtime) createFrom(ctx context.Context, c workload.Container, config *
 		return workload.Process{}, fmt.Errorf("prepare the container's root file system: %w", err)
 	}
 	if c.Trial {
+		r.flushImage(config)
 		return r.createTrialProcess(ctx, c, spec, rootfs, complete)
 	}
 	process, err := r.createProcess(ctx, c, spec, rootfs)

@@ -46,6 +46,7 @@ type imageConfig struct {
 	shell        []string // its SHELL, or nil
 	// chainID is the name of the snapshot with all layers of the image.
 	chainID string
+	flush   sync.Once // see flushImage
 
 	mu    sync.Mutex
 	users map[string]ocispec.User

@@ -87,6 +87,18 @@ func createsOutside(mounts []specs.Mount, path string) bool {
 	return false
 }
 
+// flushImage writes the unpacked files of an image to the disk, once. Otherwise the kernel would write
+// them while one program stops and the other starts, and both would wait for the disk.
+func (r *Runtime) flushImage(config *imageConfig) {
+	config.flush.Do(func() {
+		if folder := r.diskFolder.Load(); folder != nil && *folder != "" {
+			if err := volumes.SyncFiles(*folder); err != nil {
+				r.logger.Debug("cannot write a new image to the disk", "error", err)
+			}
+		}
+	})
+}
+
 // createTrialProcess creates the process of a trial container, without input and output, and checks its
 // program. If the container lacks files that the real one will have, the program may be among them.
 func (r *Runtime) createTrialProcess(ctx context.Context, c workload.Container, spec *specs.Spec, rootfs []mount.Mount, complete bool) (workload.Process, error) {
