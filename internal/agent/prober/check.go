@@ -25,6 +25,8 @@ type Check struct {
 	Retries, SuccessThreshold                     uint32
 	// Restarts is true if an unhealthy program must be restarted. Otherwise it continues to run.
 	Restarts bool
+	// Urgent is true if clients wait for the program, because the task that it replaces has stopped.
+	Urgent bool
 
 	probe probe
 }

@@ -17,6 +17,9 @@ const (
 // firstDelay is the time between the first probe and the second, if the first fails.
 const firstDelay = 100 * time.Millisecond
 
+// urgentTime is for how long the probes of an urgent check follow each other after firstDelay.
+const urgentTime = 10 * time.Second
+
 // jitter limits the random difference between a check's interval and the real time between two
 // probes, as a fraction of the interval. This difference spreads the probes of tasks that were
 // started together.
@@ -148,6 +151,9 @@ func (c *Check) apply(k progress, r Result, began, ended time.Time, chance float
 		return k, ended.Add(scale(c.Interval, 1+jitter*(2*chance-1)))
 	}
 	k.delay = min(max(firstDelay, 2*k.delay), c.StartInterval)
+	if c.Urgent && k.State == starting && ended.Sub(k.Since) < urgentTime {
+		k.delay = min(k.delay, firstDelay)
+	}
 	next := ended.Add(k.delay)
 	if k.due.After(ended) && k.due.Before(next) {
 		next = k.due

@@ -192,3 +192,15 @@ func TestProgramHealthAfterClockSetBack(t *testing.T) {
 		t.Errorf("after a minute: got %+v", k.Health)
 	}
 }
+
+func TestUrgentCheckProbesOftenDuringStart(t *testing.T) {
+	c := Check{Interval: time.Minute, StartInterval: 5 * time.Second, Retries: 3, Urgent: true}
+	k, at := c.start(Health{}, epoch, epoch, 0)
+	for at.Sub(epoch) < 3*urgentTime {
+		began := at
+		k, at = c.apply(k, Failed("no"), began, began, 0)
+		if urgent := began.Sub(epoch) < urgentTime; urgent != (at.Sub(began) == firstDelay) || k.Failures > 0 {
+			t.Fatalf("after %v: got the next probe after %v, and %d failures", began.Sub(epoch), at.Sub(began), k.Failures)
+		}
+	}
+}

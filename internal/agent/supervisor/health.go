@@ -59,6 +59,7 @@ func (t *task) probe(c *container, before prober.Health) {
 		c.requestStop()
 		return
 	}
+	c.check.Urgent = c.urgent
 	t.probing.Add(1)
 	t.Prober.Watch(c.serving, prober.Subject{
 		Check:   c.check,

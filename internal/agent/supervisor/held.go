@@ -18,6 +18,10 @@ const preparedMessage = "ready to start when the old task has stopped"
 // trialAttempt is the attempt of trial containers. Real attempts begin with 1.
 const trialAttempt = 0
 
+// successorTime limits how long the removal of a stopped task's container waits for the start of its
+// replacement. At the same time, both would wait for containerd's database and the disk.
+const successorTime = time.Second
+
 // awaitRelease prepares a held task, reports this, and waits until the task is no longer held. It
 // returns the assignment with which the task must start.
 func (t *task) awaitRelease(c *container) (*warrenv1.Assignment, error) {
@@ -60,6 +64,25 @@ func (t *task) awaitRelease(c *container) (*warrenv1.Assignment, error) {
 func (t *task) held() bool {
 	a, _ := t.current()
 	return a.GetTask().GetHeld()
+}
+
+// successor returns the prepared task on this node that starts when t has ended, or nil. It also returns
+// nil if t has ports of the node, which are free only after the removal of t's container.
+func (t *task) successor() *task {
+	old, _ := t.current()
+	if t.wanted.Err() == nil || len(old.GetSpec().GetHostPorts()) > 0 {
+		return nil
+	}
+	t.Supervisor.mu.Lock()
+	defer t.Supervisor.mu.Unlock()
+	for _, other := range t.tasks {
+		a, progress := other.current()
+		sameSlot := a.GetTask().GetServiceId() == old.GetTask().GetServiceId() && a.GetTask().GetSlot() == old.GetTask().GetSlot()
+		if other != t && sameSlot && progress.Status.GetPrepared() {
+			return other
+		}
+	}
+	return nil
 }
 
 // withDigest returns the assignment with this digest of its image, unless it has one. The start then

@@ -152,3 +152,15 @@ func TestSlowStartBlamesRuntimeOnlyIfItHangs(t *testing.T) {
 		}
 	})
 }
+
+func TestOldContainerIsRemovedAfterStartOfReplacement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(t)
+		n.assign(assignment("old"), assignment("new", held))
+		n.assign(assignment("old", desired(warrenv1.DesiredState_DESIRED_STATE_SHUTDOWN)))
+		n.expect("old", 1, warrenv1.TaskState_TASK_STATE_SHUTDOWN)
+		n.expectContainers("old-1")
+		n.assign(assignment("new"))
+		n.expectContainers("new-1")
+	})
+}

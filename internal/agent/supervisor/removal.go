@@ -12,7 +12,11 @@ import (
 func (t *task) discard(id string, after *store.Commit) {
 	before, removed := t.removed, make(chan struct{})
 	t.removed = removed
+	successor := t.successor()
 	t.running.Go(func() {
+		if successor != nil {
+			pause(t.ctx, successorTime, successor.launched)
+		}
 		if before != nil {
 			select {
 			case <-before:

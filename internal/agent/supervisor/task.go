@@ -43,6 +43,8 @@ type task struct {
 	received time.Time
 	// reassigned is readable when a newer assignment has arrived.
 	reassigned chan struct{}
+	// launched is closed when the first start of a task that was held has succeeded or failed.
+	launched chan struct{}
 
 	// wanted is a context that is canceled when the program must stop or must not start, and when
 	// the agent stops.
@@ -82,7 +84,7 @@ type task struct {
 func newTask(s *Supervisor, id string, a *warrenv1.Assignment) *task {
 	t := &task{Supervisor: s, id: id, purged: make(chan struct{}), assignment: a, received: time.Now()}
 	t.stopped, t.removing = make(chan struct{}), make(chan struct{})
-	t.reassigned = make(chan struct{}, 1)
+	t.reassigned, t.launched = make(chan struct{}, 1), make(chan struct{})
 	t.markStopped = sync.OnceFunc(func() { close(t.stopped) })
 	t.markRemoving = sync.OnceFunc(func() { close(t.removing) })
 	t.wanted, t.cancel = context.WithCancel(s.ctx)
@@ -183,6 +185,8 @@ type container struct {
 
 	// tries counts how often the agent has tried to start the container.
 	tries int
+	// urgent is set if the task was held: clients wait until its program serves.
+	urgent bool
 	// signaled is set if the agent may have sent the program a signal to stop it.
 	signaled bool
 }
@@ -295,6 +299,9 @@ func (t *task) start(next startPlan) *container {
 	c := t.newContainer(containerID(t.id, next.attempt), next.attempt, assignment)
 	w := t.watch(c.id)
 	c.ended = w.ended
+	if c.urgent = assignment.GetTask().GetHeld(); c.urgent && !isClosed(t.launched) {
+		defer close(t.launched)
+	}
 	began := time.Now()
 	err := t.retryNotify(t.wanted, func() error {
 		if assignment.GetTask().GetHeld() {
