@@ -1,13 +1,8 @@
 package logdriver
 
 import (
-	"encoding/json"
-	"errors"
-	"fmt"
 	"regexp"
 	"strings"
-	"text/template"
-	"text/template/parse"
 	"time"
 )
 
@@ -101,102 +96,4 @@ func (i Info) ExtraAttributes(rename func(string) string) map[string]string {
 		renamed[rename(name)] = value
 	}
 	return renamed
-}
-
-// longestExpansion limits the result of a template, in bytes.
-const longestExpansion = 4096
-
-// Expand completes a template such as {{.ImageName}}/{{.Name}}.
-func (i Info) Expand(text string) (string, error) {
-	if !strings.Contains(text, "{{") {
-		return text, nil
-	}
-	parsed, err := template.New("").Option("missingkey=zero").Funcs(functions).Parse(text)
-	if err != nil {
-		return "", err
-	}
-	if parsed.Tree == nil {
-		return "", nil // only definitions
-	}
-	if err := finite(parsed.Root); err != nil {
-		return "", err
-	}
-	var result limited
-	err = parsed.Execute(&result, i)
-	return result.String(), err
-}
-
-func checkTemplate(text string) error {
-	// A label or variable that is missing here can exist in the container, so its value is empty.
-	if _, err := (Info{}).Expand(text); err != nil {
-		return fmt.Errorf("is not a template such as {{.Name}} or {{.ImageName}}/{{.ID}}: %s", strings.TrimPrefix(err.Error(), "template: :1:"))
-	}
-	return nil
-}
-
-// finite refuses loops, because a template must not block the agent.
-func finite(node parse.Node) error {
-	var lists []*parse.ListNode
-	switch n := node.(type) {
-	case *parse.ListNode:
-		for _, inner := range n.Nodes {
-			if err := finite(inner); err != nil {
-				return err
-			}
-		}
-	case *parse.IfNode:
-		lists = append(lists, n.List, n.ElseList)
-	case *parse.WithNode:
-		lists = append(lists, n.List, n.ElseList)
-	case *parse.RangeNode, *parse.TemplateNode:
-		return errors.New("range and template are not supported here")
-	}
-	for _, list := range lists {
-		if list == nil {
-			continue
-		}
-		if err := finite(list); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-type limited struct{ strings.Builder }
-
-// Write implements io.Writer.
-func (l *limited) Write(text []byte) (int, error) {
-	if l.Len()+len(text) > longestExpansion {
-		return 0, fmt.Errorf("the result is longer than %d bytes", longestExpansion)
-	}
-	return l.Builder.Write(text)
-}
-
-// functions contains the functions of Docker's templates (daemon/logger/templates).
-var functions = template.FuncMap{
-	"json": func(value any) (string, error) {
-		text, err := json.Marshal(value)
-		return string(text), err
-	},
-	"split": strings.Split,
-	"join":  strings.Join,
-	"lower": strings.ToLower,
-	"upper": strings.ToUpper,
-	"title": func(text string) string {
-		words := strings.Fields(text)
-		for i, word := range words {
-			words[i] = strings.ToUpper(word[:1]) + word[1:]
-		}
-		return strings.Join(words, " ")
-	},
-	"pad": func(text string, before, after int) (string, error) {
-		if text == "" {
-			return "", nil
-		}
-		if before < 0 || after < 0 || before > longestExpansion || after > longestExpansion {
-			return "", errors.New("pad: the number of spaces is wrong")
-		}
-		return strings.Repeat(" ", before) + text + strings.Repeat(" ", after), nil
-	},
-	"truncate": func(text string, length int) string { return text[:min(len(text), max(length, 0))] },
 }

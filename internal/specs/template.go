@@ -3,6 +3,7 @@ package specs
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 	"text/template"
 	"text/template/parse"
 
+	"github.com/cuemby/warren/internal/templatelimit"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -279,7 +281,7 @@ func (t *Template) Execute(names Names, call func(function, argument string) (st
 		at[parts[len(parts)-1]] = value
 	}
 	values["Service"].(map[string]any)["Labels"] = names.ServiceLabels
-	var result limitedText
+	result := templatelimit.Text{Limit: mostTemplateBytes, TooLarge: errTooLarge}
 	if err := t.parsed.Funcs(templateFunctions(call)).Execute(&result, values); err != nil {
 		return "", t.explain(err)
 	}
@@ -288,45 +290,10 @@ func (t *Template) Execute(names Names, call func(function, argument string) (st
 
 var errTooLarge = fmt.Errorf("the result is too large: the limit is %d MiB", mostTemplateBytes>>20)
 
-// limitedText is a text with at most mostTemplateBytes.
-type limitedText struct{ strings.Builder }
-
-// Write implements io.Writer.
-func (l *limitedText) Write(text []byte) (int, error) {
-	if l.Len()+len(text) > mostTemplateBytes {
-		return 0, errTooLarge
-	}
-	return l.Builder.Write(text)
-}
-
-// wideVerb matches the verbs of printf that can make a short text very long, or repeat an operand.
-var wideVerb = regexp.MustCompile(`%[^a-zA-Z%]*([*\[]|\d{3})`)
-
 // templateFunctions returns the functions of templates that text/template does not have, or whose
 // results it does not limit.
 func templateFunctions(call func(function, argument string) (string, error)) template.FuncMap {
-	work := 0
-	// count adds the sizes of texts to the work of the template.
-	count := func(values ...any) error {
-		for _, value := range values {
-			if text, ok := value.(string); ok {
-				work += len(text)
-			}
-		}
-		if work > mostTemplateWork {
-			return errTooLarge
-		}
-		return nil
-	}
-	limited := func(f func(...any) string) any {
-		return func(values ...any) (string, error) {
-			if err := count(values...); err != nil {
-				return "", err
-			}
-			result := f(values...)
-			return result, count(result)
-		}
-	}
+	work := &templatelimit.Work{Left: mostTemplateWork, TooLarge: errTooLarge}
 	lookup := func(function string) any {
 		return func(argument string) (string, error) {
 			value, err := call(function, argument)
@@ -338,37 +305,20 @@ func templateFunctions(call func(function, argument string) (string, error)) tem
 	}
 	// equal compares values as texts, so that {{eq .Task.Slot 1}} works.
 	equal := func(first any, others ...any) (bool, error) {
-		if err := count(append([]any{first}, others...)...); err != nil {
+		if err := work.Count(append([]any{first}, others...)...); err != nil {
 			return false, err
 		}
 		return slices.ContainsFunc(others, func(other any) bool { return fmt.Sprint(other) == fmt.Sprint(first) }), nil
 	}
-	return template.FuncMap{
+	functions := work.Functions()
+	maps.Copy(functions, template.FuncMap{
 		"env": lookup("env"), "secret": lookup("secret"), "config": lookup("config"),
 		"eq": equal,
 		"ne": func(first, second any) (bool, error) {
 			same, err := equal(first, second)
 			return !same, err
 		},
-		"join": func(separator string, texts ...string) (string, error) {
-			work += len(separator) * len(texts)
-			if err := count(); err != nil {
-				return "", err
-			}
-			result := strings.Join(texts, separator)
-			return result, count(result)
-		},
-		"print": limited(fmt.Sprint), "println": limited(fmt.Sprintln),
-		"html": limited(template.HTMLEscaper), "js": limited(template.JSEscaper), "urlquery": limited(template.URLQueryEscaper),
-		"printf": func(format string, values ...any) (string, error) {
-			if wideVerb.MatchString(strings.ReplaceAll(format, "%%", "")) {
-				return "", errors.New("printf supports at most 99 as width, and neither * nor [")
-			}
-			if err := count(append(values, format)...); err != nil {
-				return "", err
-			}
-			result := fmt.Sprintf(format, values...)
-			return result, count(result)
-		},
-	}
+		"join": func(separator string, texts ...string) (string, error) { return work.Join(texts, separator) },
+	})
+	return functions
 }

@@ -1,0 +1,99 @@
+// Package templatelimit limits the memory and the time that users' templates need. Package
+// text/template has no such limits: a few hundred bytes that double a text again and again fill the
+// memory of a manager.
+//
+// Start with Work.Functions. The caller must refuse loops and recursion itself.
+package templatelimit
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"text/template"
+)
+
+// Work counts the bytes that the functions of one execution of a template receive and return.
+type Work struct {
+	// Left is the number of bytes that the functions may still handle.
+	Left int
+	// TooLarge is the error of all functions when no bytes are left.
+	TooLarge error
+}
+
+// Add counts a number of bytes.
+func (w *Work) Add(bytes int) error {
+	if w.Left -= bytes; w.Left < 0 {
+		return w.TooLarge
+	}
+	return nil
+}
+
+// Count counts the sizes of values as texts.
+func (w *Work) Count(values ...any) error {
+	for _, value := range values {
+		text, ok := value.(string)
+		if !ok {
+			text = fmt.Sprint(value)
+		}
+		if err := w.Add(len(text)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Join is like strings.Join, but counts the result before it needs the memory.
+func (w *Work) Join(texts []string, separator string) (string, error) {
+	for _, text := range texts {
+		if err := w.Add(len(text) + len(separator)); err != nil {
+			return "", err
+		}
+	}
+	return strings.Join(texts, separator), nil
+}
+
+// wideVerb matches the verbs of printf that can make a short text very long, or repeat an operand.
+var wideVerb = regexp.MustCompile(`%[^a-zA-Z%]*([*\[]|\d{3})`)
+
+// Functions returns replacements for those functions of text/template that create texts.
+func (w *Work) Functions() template.FuncMap {
+	limited := func(f func(...any) string) func(...any) (string, error) {
+		return func(values ...any) (string, error) {
+			if err := w.Count(values...); err != nil {
+				return "", err
+			}
+			result := f(values...)
+			return result, w.Count(result)
+		}
+	}
+	return template.FuncMap{
+		"print": limited(fmt.Sprint), "println": limited(fmt.Sprintln),
+		"html": limited(template.HTMLEscaper), "js": limited(template.JSEscaper), "urlquery": limited(template.URLQueryEscaper),
+		"printf": func(format string, values ...any) (string, error) {
+			if wideVerb.MatchString(strings.ReplaceAll(format, "%%", "")) {
+				return "", errors.New("printf supports at most 99 as width, and neither * nor [")
+			}
+			if err := w.Count(format); err != nil {
+				return "", err
+			}
+			return limited(func(values ...any) string { return fmt.Sprintf(format, values...) })(values...)
+		},
+	}
+}
+
+// Text collects the result of a template.
+type Text struct {
+	strings.Builder
+	// Limit is the largest size of the result in bytes, and TooLarge is the error beyond it.
+	Limit    int
+	TooLarge error
+}
+
+// Write implements io.Writer.
+func (t *Text) Write(text []byte) (int, error) {
+	if t.Len()+len(text) > t.Limit {
+		return 0, t.TooLarge
+	}
+	return t.Builder.Write(text)
+}
