@@ -129,6 +129,7 @@ func New(o Options) (http.Handler, error) {
 
 	// Every request passes these steps, from top to bottom.
 	entrance := []step{
+		refuseOtherSites,        // A browser with a user's certificate must not act for another site.
 		identify(o.Credentials), // Who calls? The account on the unix socket, or the owner of the certificate.
 		serveRegistry(o),        // A request of the protocol of registries becomes calls that pass the next steps.
 		limitAnonymous,          // Callers without a certificate can only make a few small, short calls.
