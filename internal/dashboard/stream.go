@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -25,6 +26,14 @@ const (
 	prefixBytes             = 5 // flags, and the length of the message
 )
 
+type readLimitKey struct{}
+
+// WithReadLimit returns a context for a request whose WebSocket accepts only messages of at most this
+// many bytes.
+func WithReadLimit(ctx context.Context, bytes int64) context.Context {
+	return context.WithValue(ctx, readLimitKey{}, bytes)
+}
+
 // serveStream connects a WebSocket with a streaming call. Each binary message of the WebSocket is
 // one protobuf message of the call. If the request is a stream, the page ends it with an empty text
 // message. The managers' end of the stream arrives as a text message, which is a JSON object with the error, if
@@ -35,7 +44,8 @@ func (a *api) serveStream(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer func() { _ = socket.CloseNow() }()
-	socket.SetReadLimit(maxMessage)
+	limit, _ := r.Context().Value(readLimitKey{}).(int64)
+	socket.SetReadLimit(cmp.Or(limit, maxMessage))
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 

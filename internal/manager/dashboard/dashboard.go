@@ -23,6 +23,9 @@ import (
 // them at the same time, and an open WebSocket must not keep the others out.
 const anonymousTime = 10 * time.Second
 
+// anonymousBytes limits a message on their WebSockets. The first request of a page is smaller.
+const anonymousBytes = 16 << 10
+
 // Options configures a Handler. All fields are required.
 type Options struct {
 	Store     *state.Store
@@ -116,11 +119,11 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request) {
 		refuse(w, s, who)
 		return
 	}
-	ends := who.Expires // streams end with the session, or with the certificate
+	ctx, ends := r.Context(), who.Expires // streams end with the session, or with the certificate
 	if who.Role == warrenv1.Role_ROLE_ANONYMOUS {
-		ends = time.Now().Add(anonymousTime)
+		ctx, ends = page.WithReadLimit(ctx, anonymousBytes), time.Now().Add(anonymousTime)
 	}
-	ctx, cancel := context.WithDeadline(r.Context(), ends)
+	ctx, cancel := context.WithDeadline(ctx, ends)
 	defer cancel()
 	h.page.ServeHTTP(w, r.WithContext(ctx))
 }

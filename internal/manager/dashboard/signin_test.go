@@ -216,6 +216,22 @@ func TestStreamEndsWithSession(t *testing.T) {
 	}
 }
 
+func TestStreamWithoutSignInAcceptsOnlySmallMessages(t *testing.T) {
+	c := newTeam(t, map[string]warrenv1.Role{"ops": viewer})
+	address := "wss://" + host + "/api/warren.v1.OverviewService/WatchOverview"
+	socket, _, err := websocket.Dial(t.Context(), address, &websocket.DialOptions{HTTPClient: c.browser()}) //nolint:bodyclose // Dial does it
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = socket.CloseNow() }()
+	if err := socket.Write(t.Context(), websocket.MessageBinary, make([]byte, 17<<10)); err != nil {
+		t.Fatal(err)
+	}
+	if _, text, err := socket.Read(t.Context()); websocket.CloseStatus(err) != websocket.StatusMessageTooBig {
+		t.Errorf("got %q and %v, want the status that the message is too big", text, err)
+	}
+}
+
 func TestSessionCookies(t *testing.T) {
 	c := newTeam(t, map[string]warrenv1.Role{"ops": viewer})
 	anna, found := c.browser(), map[string]bool{}
