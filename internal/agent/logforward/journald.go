@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -29,7 +30,7 @@ func (j journald) send(_ context.Context, messages []message) error {
 			"IMAGE_NAME": j.Source.Image, "SYSLOG_IDENTIFIER": j.Source.Tag, "SYSLOG_TIMESTAMP": m.at.Format(time.RFC3339Nano),
 		}
 		for name, value := range j.Source.Attributes {
-			fields[journalField(name)] = value
+			fields[attributeField(name)] = value
 		}
 		delete(fields, "")
 		if m.part != nil {
@@ -45,6 +46,22 @@ func (j journald) send(_ context.Context, messages []message) error {
 		}
 	}
 	return nil
+}
+
+// reservedField matches the fields by which journalctl selects, shows or trusts an entry. With -u, it
+// also shows entries with UNIT, OBJECT_SYSTEMD_UNIT and COREDUMP_UNIT if root has written them, as the
+// agent does (systemd.journal-fields(7), src/shared/logs-show.c).
+var reservedField = regexp.MustCompile(`^(OBJECT_|COREDUMP_|SYSLOG_|CONTAINER_(ID|NAME|TAG|PARTIAL_))|` +
+	`^(MESSAGE|MESSAGE_ID|PRIORITY|IMAGE_NAME|(USER_)?(UNIT|INVOCATION_ID))$`)
+
+// attributeField returns the field for a label or a variable. Users choose these names, and must not be
+// able to make a line look like one of another unit or container.
+func attributeField(name string) string {
+	field := journalField(name)
+	if reservedField.MatchString(field) {
+		return "LABEL_" + field
+	}
+	return field
 }
 
 // journalField returns a name that the journal accepts: upper case letters, digits and underscores, but
