@@ -21,6 +21,7 @@ import (
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sys/unix"
 
+	"github.com/cuemby/warren/internal/agent/runtime/pull"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -453,6 +454,10 @@ func (w *manifestWalk) add(ctx context.Context, at imagespec.Descriptor) error {
 		w.result.Missing = append(w.result.Missing, at.Digest.String())
 		return nil
 	case err != nil:
+		return err
+	}
+	// containerd reads the whole blob, whatever size the manifest gives for it.
+	if err := pull.CheckDescription(imagespec.Descriptor{MediaType: at.MediaType, Size: info.Size}); err != nil {
 		return err
 	}
 	w.result.Blobs = append(w.result.Blobs, &warrenv1.ImageBlob{Digest: at.Digest.String(), SizeBytes: uint64(info.Size)})

@@ -66,7 +66,7 @@ func digestOf(ref string) digest.Digest {
 
 // fetchAll returns a manifest from the registry.
 func (r nodesResolver) fetchAll(ctx context.Context, name string, manifest imagespec.Descriptor) ([]byte, error) {
-	if err := checkDescription(manifest); err != nil {
+	if err := CheckDescription(manifest); err != nil {
 		return nil, err
 	}
 	fetcher, err := r.Resolver.Fetcher(ctx, name)

@@ -45,7 +45,7 @@ func (m *meter) Handle(ctx context.Context, part imagespec.Descriptor) ([]images
 			m.index = part
 			m.mu.Unlock()
 		}
-		return nil, checkDescription(part)
+		return nil, CheckDescription(part)
 	}
 	if _, err := m.store.Info(ctx, part.Digest); errdefs.IsNotFound(err) {
 		m.mu.Lock()
@@ -71,7 +71,8 @@ func (m *meter) Index() imagespec.Descriptor {
 // have no limit.
 const MaxDescriptionBytes = 8 << 20
 
-func checkDescription(part imagespec.Descriptor) error {
+// CheckDescription refuses a manifest or a configuration that is larger than MaxDescriptionBytes.
+func CheckDescription(part imagespec.Descriptor) error {
 	described := images.IsManifestType(part.MediaType) || images.IsIndexType(part.MediaType) || images.IsConfigType(part.MediaType)
 	if described && part.Size > MaxDescriptionBytes {
 		return fmt.Errorf("the description of the image is too large: %d bytes of type %s, but at most %d are allowed", part.Size, part.MediaType, MaxDescriptionBytes)
