@@ -20,18 +20,22 @@ type builder struct {
 	*reader
 	file    *file
 	aliases []*yaml.Node // that contain the current node
+	// reportedSize is set if the problem tooMuchText was reported.
+	reportedSize bool
 }
 
 // build returns the entry of a YAML node. It returns nil if the node's value is wrong, or if the
 // tag !reset removes it.
 func (b *builder) build(n, parent *yaml.Node, path []string) *entry {
 	e := &entry{Position: Position{b.file.name, n.Line}, node: n, parent: parent, overrides: n.Tag == "!override"}
-	if b.values++; b.values > mostValues {
-		if b.values == mostValues+1 {
-			b.problem(e.Position, "the files have more than %d values, if each alias counts as often as it is used: remove aliases, or deploy several stacks", mostValues)
-		}
+	if b.tooLarge() {
 		return nil
 	}
+	if b.values++; b.values > mostValues {
+		b.problem(e.Position, "the files have more than %d values, if each alias counts as often as it is used: remove aliases, or deploy several stacks", mostValues)
+		return nil
+	}
+	defer b.countText(e, n)
 	if n.Kind == yaml.AliasNode {
 		if slices.Contains(b.aliases, n.Alias) {
 			b.problem(e.Position, "the alias *%s contains itself", n.Value)
@@ -63,6 +67,18 @@ func (b *builder) build(n, parent *yaml.Node, path []string) *entry {
 		e.value = b.scalar(e, n, path)
 	}
 	return e
+}
+
+// countText counts the text of a node, or the keys of a mapping, and reports when the files pass the limit.
+func (b *builder) countText(e *entry, n *yaml.Node) {
+	b.textSize += len(n.Value)
+	for key := range e.keys {
+		b.textSize += len(key)
+	}
+	if b.textSize > mostText && !b.reportedSize {
+		b.reportedSize = true
+		b.problem(e.Position, "%s", tooMuchText)
+	}
 }
 
 func (b *builder) mapping(e *entry, n *yaml.Node, path []string) {
@@ -202,7 +218,7 @@ func (b *builder) substitute(n *yaml.Node, path []string, text string) (string, 
 		return text, true
 	}
 	variables := b.file.variables
-	replaced, err := template.Substitute(text, variables.Resolve)
+	replaced, err := template.Substitute(text, b.counted(variables.Resolve))
 	var required *template.MissingRequiredError
 	switch {
 	case errors.As(err, &required):

@@ -39,7 +39,7 @@ func Load(ctx context.Context, o Options) (*Stack, error) {
 	}
 	var s *Stack
 	readable := false
-	if root != nil && r.values <= mostValues {
+	if root != nil && !r.tooLarge() {
 		r.complete(root)
 		if project := r.project(ctx, main, root); project != nil {
 			readable = len(r.problems) == 0 // otherwise parts of the files are missing in the stack

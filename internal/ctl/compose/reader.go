@@ -27,6 +27,8 @@ const (
 	mostBytes  = 4 << 20
 	mostValues = 200_000
 	mostFiles  = 200
+	// mostText limits all texts together, after aliases and variables are replaced.
+	mostText = 32 << 20
 )
 
 // reader reads the files of a stack, and collects what is wrong with them. compose-go reads the
@@ -44,6 +46,7 @@ type reader struct {
 	broken   map[Position]bool   // lines with a problem
 	unset    map[Position]string // the variable without a value that a line uses, such as $A or ${A}
 	values   int                 // the number of values so far
+	textSize int                 // the bytes of all texts so far: see mostText
 	files    map[string]*file
 	links    []link // between the files
 
@@ -83,6 +86,25 @@ func (r *reader) problem(at Position, format string, args ...any) {
 		text += fmt.Sprintf(" (the variable %s is not set)", strings.Trim(variable, "${}"))
 	}
 	r.problems = append(r.problems, Problem{at, text})
+}
+
+// tooLarge reports whether the files have passed one of the limits for all files together.
+func (r *reader) tooLarge() bool { return r.values > mostValues || r.textSize > mostText }
+
+// tooMuchText is the problem of files that have passed the limit mostText.
+var tooMuchText = fmt.Sprintf("the files have more than %d MiB of text, if each alias and variable counts as often as it is used: "+
+	"put large values into configs, or deploy several stacks", mostText>>20)
+
+// counted returns a function that looks up variables and counts their values. Beyond the limit, all values
+// are empty, so that the text does not grow further.
+func (r *reader) counted(lookup func(string) (string, bool)) func(string) (string, bool) {
+	return func(name string) (string, bool) {
+		value, ok := lookup(name)
+		if r.textSize += len(value); r.textSize > mostText {
+			return "", ok
+		}
+		return value, ok
+	}
 }
 
 func (r *reader) note(at Position, key, format string, args ...any) {
@@ -223,11 +245,14 @@ func (r *reader) env(path, format string, lookup dotenv.LookupFn) (types.Mapping
 	case "", dotenv.DotEnv:
 		missing := map[string]bool{}
 		// Without the line break, the library would read a name at the end of the file as a value.
-		found, err = dotenv.ParseWithLookup(strings.NewReader(text+"\n"), func(name string) (string, bool) {
+		err = dotenv.ParseWithFormat(strings.NewReader(text+"\n"), "", found, r.counted(func(name string) (string, bool) {
 			value, ok := lookup(name)
-			missing[name] = !ok
+			if missing[name] = !ok; !ok {
+				value, ok = found[name] // an earlier line
+			}
 			return value, ok
-		})
+		}), dotenv.DotEnv)
+		err = errors.Unwrap(err) // without the name of the file
 		r.noteUnset(at.File, text, found, missing)
 	case "raw": // values stay as they are
 		for line := range strings.SplitSeq(text, "\n") {
@@ -244,6 +269,9 @@ func (r *reader) env(path, format string, lookup dotenv.LookupFn) (types.Mapping
 		}
 	default:
 		return nil, &envError{at, fmt.Sprintf("%q is not a format of env files: remove it, or write raw", format)}
+	}
+	if r.textSize += len(text); r.textSize > mostText {
+		return nil, &envError{at, tooMuchText}
 	}
 	if err != nil {
 		problem := err.Error()
@@ -312,7 +340,7 @@ func (r *reader) read(name, path, dir string, variables types.Mapping) *file {
 		if root := b.build(document.Content[0], &document, nil); root != nil {
 			f.root = root.over(f.root)
 		}
-		if r.values > mostValues {
+		if r.tooLarge() {
 			return nil
 		}
 	}
