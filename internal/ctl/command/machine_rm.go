@@ -80,7 +80,8 @@ func findNode(ctx context.Context, target string, nodes []*warrenv1.NodeEntry) s
 	at := strings.LastIndexByte(target, '@') + 1
 	for _, e := range nodes {
 		facts := e.GetNode().GetFacts()
-		if facts.GetHostname() == target[at:] && len(facts.GetAddresses()) > 0 && !machines.Finds(ctx, target) {
+		reachable := len(facts.GetAddresses()) > 0 && machines.IsPlainHost(facts.GetAddresses()[0])
+		if facts.GetHostname() == target[at:] && reachable && !machines.Finds(ctx, target) {
 			return target[:at] + facts.GetAddresses()[0]
 		}
 	}

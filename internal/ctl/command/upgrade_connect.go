@@ -84,6 +84,9 @@ func (u *upgrade) connect(ctx context.Context, cluster string) error {
 		if u.from.source == nil && !oldManager && slices.Contains(t.node.GetFacts().GetFeatures(), warrenv1.AgentFeature_AGENT_FEATURE_UPGRADES) {
 			continue
 		}
+		if err := checkReported(u.SSH, t.name, t.address()); err != nil {
+			return err
+		}
 		target, ok := u.sshTarget(t)
 		if !ok {
 			unreached = append(unreached, t.name)
@@ -116,6 +119,18 @@ func (u *upgrade) connect(ctx context.Context, cluster string) error {
 		t.over = u.group.Machines[i]
 		if !t.is(cluster, t.over.Agent, t.over.Manager) {
 			return fmt.Errorf("nothing was changed: %s is not the machine %s of this cluster: give --ssh with a target that reaches it, such as root@{address}", t.over.Name(), t.name)
+		}
+	}
+	return nil
+}
+
+// checkReported refuses a host name or an address that the pattern of --ssh would give to ssh, unless it
+// is only a name. A node reports both itself, and ssh can put them into shell commands.
+func checkReported(pattern, hostname, address string) error {
+	for placeholder, value := range map[string]string{"{hostname}": hostname, "{address}": address} {
+		if strings.Contains(pattern, placeholder) && !machines.IsPlainHost(value) {
+			return fmt.Errorf("nothing was changed: a machine reports %q as its %s, which is no name for ssh: correct it on the machine",
+				value, strings.Trim(placeholder, "{}"))
 		}
 	}
 	return nil

@@ -71,7 +71,7 @@ func (m *Machine) Join(ctx context.Context, t *Token, manager bool) error {
 	if manager {
 		command += "--all "
 	}
-	command += strings.Join(t.Managers, " ")
+	command += shellWords(t.Managers)
 	if m.Plan != nil {
 		m.Plan.add("On "+m.Name(), "join the cluster, with the join token in the variable TOKEN", `printf %s "$TOKEN" | `+command)
 		return nil

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -113,3 +114,6 @@ var plainTarget = regexp.MustCompile(`^(ssh://)?(\w[\w.@-]*@)?[\w:][\w.:-]*$`)
 // IsPlainTarget reports whether a target that the user has not typed can be given to ssh, which puts
 // the names of the host and the user into shell commands such as ProxyCommand.
 func IsPlainTarget(target string) bool { return plainTarget.MatchString(target) }
+
+// IsPlainHost reports whether a text is only a host name or an address, without a user or a scheme.
+func IsPlainHost(host string) bool { return IsPlainTarget(host) && !strings.ContainsAny(host, "@/") }
