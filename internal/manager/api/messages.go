@@ -101,8 +101,13 @@ func plainPath(path *validate.FieldPath) string {
 	// These messages contain the spec of a service.
 	for _, inside := range []string{"spec.services.", "spec.schedules.job.", "spec.job."} {
 		if field, ok := strings.CutPrefix(text, inside); ok {
-			return "spec." + field
+			return asContainer("spec." + field)
 		}
 	}
-	return text
+	return asContainer(text)
 }
+
+// asContainer replaces the path of a field of a step or a hook by that of the same field of the task.
+var asContainer = strings.NewReplacer(
+	"task.pre_start.", "task.", "task.post_start.", "task.container.", "task.pre_stop.", "task.container.",
+).Replace

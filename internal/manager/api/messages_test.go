@@ -28,7 +28,7 @@ func TestAPIFieldPatternsHaveExplanations(t *testing.T) {
 				if r.GetString().GetPattern() == "" {
 					continue
 				}
-				key := at
+				key := asContainer(at)
 				if name := string(f.FullName()); patterns[name] != "" {
 					key = name
 				}

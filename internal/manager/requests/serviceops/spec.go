@@ -52,7 +52,9 @@ func checkImage(parent, image string) []reason.Problem {
 		return nil
 	}
 	message := fmt.Sprintf("%q is not an image reference: ", image)
-	if _, rest, ok := strings.Cut(image, "://"); ok {
+	if image == "" {
+		message = "must not be empty"
+	} else if _, rest, ok := strings.Cut(image, "://"); ok {
 		message += fmt.Sprintf("remove the scheme: write %q", rest)
 	} else if lower := lowerName(image); isImage(lower) {
 		message += fmt.Sprintf("names must be lower-case: write %q", lower)
