@@ -84,6 +84,7 @@ func TestImageTagResolvedToDigest(t *testing.T) {
 	host := fake(t, "")
 	app := []string{"linux/amd64", "linux/arm/v7", "windows/amd64"}
 	full := Image{Platforms: app, Digest: digest, MediaType: "application/vnd.oci.image.index.v1+json", SizeBytes: int64(len(index))}
+	full.Parts = slices.Repeat([]string{digestOf("part")}, 4)
 	for image, want := range map[string]Image{
 		host + "/team/app:1":            named(full, host+"/team/app:1@"+digest),
 		host + "/team/app":              named(full, host+"/team/app:latest@"+digest),

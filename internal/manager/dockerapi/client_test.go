@@ -82,6 +82,27 @@ func TestUpdateByDockerClientChangesOnlyItsField(t *testing.T) {
 	}
 }
 
+func TestNewTagWithOldDigestWarns(t *testing.T) {
+	c := simcluster.Start(t, "n1")
+	d, digest := dial(t, c.DockerSocket()), "@sha256:"+strings.Repeat("a", 64)
+	c.Create(t, "web", "registry.invalid/app:1"+digest, 1)
+	for _, step := range []struct {
+		image string
+		warns bool
+	}{{"app:1" + digest, false}, {"app:2" + digest, true}, {"app:3", false}} {
+		read, err := d.ServiceInspect(t.Context(), "web", client.ServiceInspectOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		spec := read.Service.Spec
+		spec.TaskTemplate.ContainerSpec.Image = "registry.invalid/" + step.image
+		res, err := d.ServiceUpdate(t.Context(), "web", client.ServiceUpdateOptions{Version: read.Service.Version, Spec: spec})
+		if err != nil || strings.Contains(strings.Join(res.Warnings, " "), "still has the digest") != step.warns {
+			t.Errorf("%s: got the warnings %q, %v", step.image, res.Warnings, err)
+		}
+	}
+}
+
 func TestServiceOfDockerClientRunsAndIsRemoved(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root: the agent changes the owner of a secret")
