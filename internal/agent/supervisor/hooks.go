@@ -16,16 +16,16 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// hookFailure describes a step of pre_start, or a command of post_start or pre_stop, that has failed.
-type hookFailure struct {
+// hookError describes a step of pre_start, or a command of post_start or pre_stop, that has failed.
+type hookError struct {
 	why *warrenv1.Reason
 	// output has the last lines of its output.
 	output string
 }
 
-func newHookFailure(list string, number uint32, ran workload.Execution) *hookFailure {
+func newHookError(list string, number uint32, ran workload.Execution) *hookError {
 	lines := strings.Split(strings.TrimRight(texts.Tail(ran.Output, lastBytes), "\r\n"), "\n")
-	return &hookFailure{
+	return &hookError{
 		why: &warrenv1.Reason{
 			Code: warrenv1.ReasonCode_REASON_CODE_HOOK_FAILED, Text: reason.Clip(texts.Clean(ran.Problem, false)),
 			Details: &warrenv1.Reason_Hook{Hook: &warrenv1.HookReason{List: list, Number: number, Code: ran.Code}},
@@ -35,11 +35,11 @@ func newHookFailure(list string, number uint32, ran workload.Execution) *hookFai
 }
 
 // Error implements error.
-func (f *hookFailure) Error() string { return reason.Text(f.why) }
+func (f *hookError) Error() string { return reason.Text(f.why) }
 
 // runHooks runs commands in a container, one after the other, until one of them fails. It calls `starting`
 // with a status text before each command. If the deadline is not zero, it limits all commands together.
-func (t *task) runHooks(ctx context.Context, c *container, list string, hooks []*warrenv1.Hook, deadline time.Time, starting func(string)) *hookFailure {
+func (t *task) runHooks(ctx context.Context, c *container, list string, hooks []*warrenv1.Hook, deadline time.Time, starting func(string)) *hookError {
 	a, _ := t.current()
 	for i, command := range hooks {
 		number := uint32(i + 1)
@@ -56,7 +56,7 @@ func (t *task) runHooks(ctx context.Context, c *container, list string, hooks []
 			ran.Problem = err.Error()
 		}
 		if ran.Code != 0 || ran.Problem != "" || ran.TimedOut {
-			failure := newHookFailure(list, number, ran)
+			failure := newHookError(list, number, ran)
 			if ran.TimedOut {
 				failure.why.GetHook().Timeout = durationpb.New(preStopLimit(a.GetSpec()))
 			}
@@ -92,7 +92,7 @@ func (t *task) postStart(c *container, a *warrenv1.Assignment) {
 const exitTime = time.Second
 
 // endedWith returns the program's exit if a hook has only failed because the program has ended.
-func (t *task) endedWith(c *container, failure *hookFailure) (exit ending, ended bool) {
+func (t *task) endedWith(c *container, failure *hookError) (exit ending, ended bool) {
 	if failure.why.GetText() == "" && failure.why.GetHook().GetCode() != 128+uint32(syscall.SIGKILL) {
 		return ending{}, false
 	}
@@ -108,7 +108,7 @@ func (t *task) endedWith(c *container, failure *hookFailure) (exit ending, ended
 }
 
 // stopAfterHook stops a program whose post_start has failed. It returns false if the agent stops first.
-func (t *task) stopAfterHook(c *container, failure *hookFailure) (ending, bool) {
+func (t *task) stopAfterHook(c *container, failure *hookError) (ending, bool) {
 	t.withdraw(c)
 	if exit, ended := t.endedWith(c, failure); ended {
 		return exit, true
@@ -125,11 +125,11 @@ func (t *task) stopAfterHook(c *container, failure *hookFailure) (ending, bool) 
 
 // recordedFailure returns the failure of post_start because of which an earlier agent process has stopped
 // the program, or nil.
-func recordedFailure(s *warrenv1.TaskStatus, c *container) *hookFailure {
+func recordedFailure(s *warrenv1.TaskStatus, c *container) *hookError {
 	if !runs(s, c) || s.GetReason().GetHook() == nil {
 		return nil
 	}
-	return &hookFailure{why: s.GetReason()}
+	return &hookError{why: s.GetReason()}
 }
 
 // preStopLimit returns how long the commands of pre_stop may take together.

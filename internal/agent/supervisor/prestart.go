@@ -2,7 +2,6 @@ package supervisor
 
 import (
 	"cmp"
-	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -93,7 +92,7 @@ func (t *task) awaitTurn(c *container, number uint32) (mine bool, err error) {
 		case specs.FailsWithStep(a.GetTask(), steps) && steps.GetFailure().GetHook() != nil:
 			why := proto.CloneOf(steps.GetFailure())
 			why.GetHook().Elsewhere = true
-			return false, t.failStep(&hookFailure{why: why}, nil)
+			return false, t.failStep(&hookError{why: why}, nil)
 		case steps.GetRunner() != "":
 			t.reportProgress(c, "waiting for "+reason.HookName(reason.PreStart, number)+", which another task runs")
 		}
@@ -108,7 +107,7 @@ func (t *task) awaitTurn(c *container, number uint32) (mine bool, err error) {
 // runStep runs one step to its end.
 func (t *task) runStep(c *container, number uint32, image workload.Image) error {
 	a, _ := t.current()
-	step := stepContainer{&container{id: stepPrefix(t.id) + fmt.Sprint(number), attempt: c.attempt}, number}
+	step := stepContainer{&container{id: stepPrefix(t.id) + strconv.Itoa(int(number)), attempt: c.attempt}, number}
 	created, err := t.describeStep(step, a, image)
 	if err != nil {
 		return err
@@ -125,7 +124,7 @@ func (t *task) runStep(c *container, number uint32, image workload.Image) error 
 			return err
 		}
 		problem := reason.WithoutContainer(err.Error())
-		return t.failStep(newHookFailure(reason.PreStart, number, workload.Execution{Problem: problem}), nil)
+		return t.failStep(newHookError(reason.PreStart, number, workload.Execution{Problem: problem}), nil)
 	}
 	t.started(w)
 	return t.awaitStep(step)
@@ -198,7 +197,7 @@ func (t *task) awaitStep(step stepContainer) error {
 		if exit.OOMKilled || exit.unseen {
 			ran.Problem = exitError(exit, specs.ForStep(a.GetSpec(), step.number).GetLimits())
 		}
-		return t.failStep(newHookFailure(reason.PreStart, step.number, ran), step.container)
+		return t.failStep(newHookError(reason.PreStart, step.number, ran), step.container)
 	}
 	// A step that has received its stop signal may not have done its work, whatever its exit code is.
 	var commit *store.Commit
@@ -211,7 +210,7 @@ func (t *task) awaitStep(step stepContainer) error {
 }
 
 // failStep ends the task because a step has failed, and removes the step's container unless it is nil.
-func (t *task) failStep(failure *hookFailure, c *container) error {
+func (t *task) failStep(failure *hookError, c *container) error {
 	t.log().Warn("a step has failed, so the program does not start", "error", failure)
 	now := time.Now()
 	commit, _ := t.advance(func(s *warrenv1.TaskStatus) {

@@ -97,7 +97,7 @@ type ending struct {
 	// ended.
 	abandoned bool
 	// hook is set if the supervisor stopped the program because post_start has failed.
-	hook *hookFailure
+	hook *hookError
 }
 
 // Start resumes the recorded tasks and runs the supervisor until ctx ends. The containers continue

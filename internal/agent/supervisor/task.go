@@ -162,7 +162,7 @@ type container struct {
 	// unhealthy receives a value if the program must be stopped because it is unhealthy.
 	unhealthy chan struct{}
 	// hookFailed receives a value if the program must be stopped because post_start has failed.
-	hookFailed chan *hookFailure
+	hookFailed chan *hookError
 
 	// serving is a context that is canceled when the container must receive no more connections and
 	// probes.
@@ -193,7 +193,7 @@ type container struct {
 
 func (t *task) newContainer(id string, attempt uint32, a *warrenv1.Assignment) *container {
 	c := &container{id: id, attempt: attempt, network: a.GetSpec().GetNetwork(), overlay: specs.OnOverlay(a.GetSpec()), unhealthy: make(chan struct{}, 1)}
-	c.hooking, c.hookFailed = len(a.GetSpec().GetPostStart()) > 0, make(chan *hookFailure, 1)
+	c.hooking, c.hookFailed = len(a.GetSpec().GetPostStart()) > 0, make(chan *hookError, 1)
 	c.serving, c.stopServing = context.WithCancel(t.wanted)
 	return c
 }

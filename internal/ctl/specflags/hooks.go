@@ -97,7 +97,7 @@ func applyHooks(f *Field, spec *warrenv1.ServiceSpec, c Change) error {
 	for _, v := range removed {
 		key := f.key(v)
 		if !slices.ContainsFunc(f.read(spec), func(has protoreflect.Value) bool { return f.key(has) == key }) {
-			return fmt.Errorf("--%s-rm: the service has no command %s: `warrenctl service inspect` shows them", f.Flag, key)
+			return fmt.Errorf("--%s-rm: the service has no command %s: `warrenctl service describe` shows them", f.Flag, key)
 		}
 		c.Remove = append(c.Remove, key)
 	}

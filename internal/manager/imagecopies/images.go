@@ -67,8 +67,7 @@ func ofService(s state.Snapshot, service *warrenv1.Service) (images []Image) {
 				return false
 			},
 		}
-		own, _ := pinned(revision)
-		for _, image.Name = range append([]string{own}, specs.StepImages(revision)...) {
+		for _, image.Name = range imagesOf(revision) {
 			_, image.Digest, _ = strings.Cut(image.Name, "@")
 			if image.Digest != "" && !slices.ContainsFunc(images, func(other Image) bool { return other.Digest == image.Digest }) {
 				images = append(images, image)
@@ -78,15 +77,11 @@ func ofService(s state.Snapshot, service *warrenv1.Service) (images []Image) {
 	return images
 }
 
-// pinned returns the name of a revision's image with its digest, and the digest. Both are empty if the
-// digest is not known.
-func pinned(revision *warrenv1.Revision) (name, digest string) {
-	name = revision.GetTask().GetContainer().GetImage()
-	if _, digest, found := strings.Cut(name, "@"); found {
-		return name, digest
+// pinned returns the name of a revision's image, with its digest if this is known.
+func pinned(revision *warrenv1.Revision) string {
+	name, digest := revision.GetTask().GetContainer().GetImage(), revision.GetImageDigest()
+	if digest == "" || strings.Contains(name, "@") {
+		return name
 	}
-	if digest = revision.GetImageDigest(); digest == "" {
-		return "", ""
-	}
-	return name + "@" + digest, digest
+	return name + "@" + digest
 }

@@ -1,7 +1,6 @@
 package imagecopies
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -151,6 +150,5 @@ func Arriving(s state.Snapshot, node string) (images []string) {
 
 // imagesOf returns the images that a task of a revision pulls, with their digests if these are known.
 func imagesOf(revision *warrenv1.Revision) []string {
-	name, _ := pinned(revision)
-	return append(specs.StepImages(revision), cmp.Or(name, revision.GetTask().GetContainer().GetImage()))
+	return append([]string{pinned(revision)}, specs.StepImages(revision)...)
 }
