@@ -236,6 +236,9 @@ func (n *names) networkName(ref string) (string, error) {
 			return p.Name, nil
 		}
 	}
+	if n.networksHidden {
+		return strings.ToLower(ref), nil // the change is refused if the stack may not use this network
+	}
 	found, err := find("network", strings.ToLower(ref), n.networks)
 	return found.GetSpec().GetName(), err
 }
@@ -247,7 +250,7 @@ func (h *Handler) readNames(ctx context.Context) (*names, error) {
 	networks, err := rpc.All(ctx, h.calls.networks.ListNetworks, func(token string) *warrenv1.ListNetworksRequest {
 		return &warrenv1.ListNetworksRequest{PageToken: token}
 	}, (*warrenv1.ListNetworksResponse).GetNetworks)
-	if err != nil && !forbidden(err) {
+	if n.networksHidden = forbidden(err); err != nil && !n.networksHidden {
 		return nil, err
 	}
 	for _, e := range networks {

@@ -23,6 +23,8 @@ type names struct {
 	networks []named[*warrenv1.Network]
 	secrets  []named[*warrenv1.Secret]
 	configs  []named[*warrenv1.Secret]
+	// networksHidden is set if the caller may not list networks.
+	networksHidden bool
 }
 
 // idOf returns the id of the object with a name, or the name if there is no such object.
