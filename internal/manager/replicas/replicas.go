@@ -175,14 +175,16 @@ func (d *decision) removeSlot(s *slot.Slot) {
 // replicated creates or removes slots until their number is the number of replicas.
 func (d *decision) replicated(slots []slot.Slot) {
 	used := make([]*slot.Slot, 0, len(slots))
-	taken := make(map[uint32]bool, len(slots))
+	taken, freeing := make(map[uint32]bool, len(slots)), map[uint32]bool{}
 	for i := range slots {
 		s := &slots[i]
 		if s.InUse() {
 			used = append(used, s)
 		}
 		// The number of a removed slot can be used again when the slot's tasks have ended.
-		taken[s.Number] = s.InUse() || len(s.Ending) > 0
+		if taken[s.Number] = s.InUse() || len(s.Ending) > 0; taken[s.Number] && !s.InUse() {
+			freeing[s.Number] = true
+		}
 	}
 	want := int(d.service.GetSpec().GetReplicated().GetReplicas())
 	if surplus := len(used) - want; surplus > 0 {
@@ -199,9 +201,12 @@ func (d *decision) replicated(slots []slot.Slot) {
 	}
 	missing := want - len(used)
 	for number := uint32(1); missing > 0 && !d.full(); number++ {
-		if !taken[number] {
+		switch {
+		case !taken[number]:
 			d.fill(&slot.Slot{Key: slot.Key{Number: number}})
 			missing--
+		case freeing[number] && specs.HasLocalVolumes(d.service.GetSpec().GetTask()):
+			missing-- // wait for this number: a slot with another one would start without the data
 		}
 	}
 }
