@@ -166,9 +166,11 @@ func firstUnmet(s state.Snapshot, service *warrenv1.Service) *warrenv1.Reason {
 			why.Missing = true
 			return r
 		}
-		written := s.Revision(service.GetMeta().GetId(), service.GetRevision()).GetMeta().GetCreatedAt().AsTime()
-		if d.GetCondition() == warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED && progress.RolledBackSince(other, written) {
-			r.Text = reason.Clip(other.GetRollout().GetMessage()) // only its earlier revision has succeeded
+		if d.GetOptional() && progress.GaveUp(s, service, other) {
+			continue // `docker compose up` only warns, too
+		}
+		if d.GetCondition() == warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED && progress.FailedFor(s, service, other) {
+			r.Text = reason.Clip(other.GetRollout().GetMessage())
 			return r
 		}
 		met, task, problem := progress.Meets(s, other, d.GetCondition())

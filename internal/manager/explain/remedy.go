@@ -63,9 +63,25 @@ func (s sources) remedy(t *warrenv1.Task, why *warrenv1.Reason) string {
 		text = interpreterRemedy(why.GetStart().GetInterpreter())
 	}
 	image := spec.GetContainer().GetImage()
+	if failed := why.GetImage().GetImage(); isStepImage(spec, failed) {
+		image = failed
+		if why.GetCode() == warrenv1.ReasonCode_REASON_CODE_IMAGE_NOT_FOUND {
+			text = "push {image}, or correct the image of the step in pre_start"
+		}
+	}
 	return strings.NewReplacer("{service}", t.GetServiceName(), "{image}", image, "{registry}", specs.ImageRegistry(image), "{node}", s.nodeName(t.GetNodeId()),
 		"{hook}", why.GetHook().GetList(),
 		"{probe}", probeFlag(spec.GetHealth()), "{program}", program, "{interpreter}", why.GetStart().GetInterpreter(), "{rollback}", s.orRollBack(t), "{exposed}", exposedPort(t)).Replace(text)
+}
+
+// isStepImage reports whether the full name of an image belongs to a step of pre_start, and not to the task.
+func isStepImage(spec *warrenv1.TaskSpec, image string) bool {
+	same := func(written string) bool {
+		name, _, _ := strings.Cut(written, "@")
+		return name != "" && strings.Contains(image, name)
+	}
+	return !same(spec.GetContainer().GetImage()) &&
+		slices.ContainsFunc(spec.GetPreStart(), func(step *warrenv1.Step) bool { return same(step.GetContainer().GetImage()) })
 }
 
 // exposedPort returns a text with the port that a task's image exposes, or an empty string. The

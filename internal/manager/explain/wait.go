@@ -21,6 +21,9 @@ func (s sources) waitCause(service *warrenv1.Service) (c cause, waits bool) {
 	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE:
 		c.remedy = fmt.Sprintf("see how far it is: `warrenctl why %s`; or update without waiting: `warrenctl service update %s --no-deps`",
 			why.GetDependency().GetService(), name)
+		if why.GetDependency().GetService() == name {
+			c.remedy = fmt.Sprintf("wait for its end; or stop it in the middle: `warrenctl service update %s --no-deps`", name)
+		}
 	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE:
 		c.remedy = fmt.Sprintf("it continues by itself when %s serves again; if the application can spare another task: "+
 			"`warrenctl service update %s --ignore-unavailable`; or roll back: `warrenctl service abort %[2]s`", why.GetTask(), name)
@@ -53,7 +56,11 @@ func (s sources) failureRemedy(service *warrenv1.Service, runsToEnd bool) string
 		if paused {
 			again = "update again, or roll back: `warrenctl service abort " + name + "`"
 		}
-		return fmt.Sprintf("find the errors: `warrenctl service logs %s`; correct them and %s; if they are expected, add --update-request-check off", name, again)
+		off := "--update-request-check off"
+		if service.GetSpec().GetLabels()[specs.StackLabel] != "" {
+			off = "x-warren: {update-request-check: off}"
+		}
+		return fmt.Sprintf("find the errors: `warrenctl service logs %s`; correct them and %s; if they are expected, add %s", name, again, off)
 	}
 	if runsToEnd {
 		return "correct what failed; to run it again, " + runAgain(service)

@@ -96,6 +96,9 @@ func (d *decision) begin() {
 	d.run.Message = ""
 	if earlier := d.stoppingRun(); earlier != nil {
 		d.waits, d.run.Message = true, "waits until the tasks of "+earlier.GetSpec().GetName()+" have stopped"
+	} else if i := slices.IndexFunc(d.active, d.mustFinish); i >= 0 {
+		d.waits, d.run.Message = true, fmt.Sprintf("waits until %s of the earlier run has ended; `warrenctl job rerun --replace %s` stops it",
+			d.nameOf(d.active[i]), d.service.GetSpec().GetName())
 	} else if !specs.AwaitsDependencies(d.service) {
 		d.run.StartedAt = timestamppb.New(d.now)
 	}
@@ -308,6 +311,7 @@ func (d *decision) stopTasks() {
 		switch {
 		case d.at(t) == nil:
 			slot.Remove(d.transaction, t) // the number of tasks was reduced
+		case d.mustFinish(t) && !d.isDrained(t.GetNodeId()):
 		case t.GetRevision() != d.service.GetRevision(), d.run.GetState() != warrenv1.JobState_JOB_STATE_RUNNING,
 			d.isDrained(t.GetNodeId()), d.failed > 0 && slot.Unassigned(t):
 			slot.Retire(d.transaction, t)

@@ -92,5 +92,6 @@ func affected(s state.Snapshot, c state.Change) iter.Seq[string] {
 func changed(before, after *warrenv1.Service) bool {
 	return before.GetRevision() != after.GetRevision() || before.GetRemoving() != after.GetRemoving() ||
 		before.GetDependenciesMet() != after.GetDependenciesMet() ||
+		!proto.Equal(before.GetOrders(), after.GetOrders()) ||
 		!proto.Equal(before.GetJobOrders(), after.GetJobOrders()) || !proto.Equal(before.GetSpec(), after.GetSpec())
 }

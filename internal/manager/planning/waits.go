@@ -24,8 +24,17 @@ func Waits(s state.Snapshot, serviceID string) (warnings []string) {
 	if isJob {
 		started = cmp.Or(service.GetJob().GetRevision(), 1)
 	}
-	if service == nil || started == service.GetRevision() || service.GetReverted() {
+	if service == nil || started == service.GetRevision() {
 		return nil
+	}
+	for t := range s.TasksByService(serviceID) {
+		if progress.MustFinish(s, service, t) {
+			warnings = append(warnings, lifecycle.Name(t, s.Hostname(t.GetNodeId()))+" still runs, and may finish first; --no-deps stops it")
+			break
+		}
+	}
+	if service.GetReverted() {
+		return warnings
 	}
 	overrides := service.GetOrders().GetOverrides()
 	for _, awaited := range progress.Awaited(s, service) {

@@ -124,7 +124,8 @@ func rolledOut(service *warrenv1.Service) bool {
 func rolloutWaits(service *warrenv1.Service) bool {
 	r := service.GetRollout()
 	waits := r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_PAUSED || r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_WAITING ||
-		len(r.GetAwaited()) > 0 || r.GetReason().GetCode() == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE
+		r.GetReason().GetCode() == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE ||
+		r.GetReason().GetCode() == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE
 	return waits && r.GetTo() == service.GetRevision()
 }
 

@@ -123,7 +123,8 @@ func explanations(service *warrenv1.Service, s *slot.Slot, m *mover) []explanati
 			found = append(found,
 				explanation{failure(status), id, status.GetSince(), status},
 				explanation{status.GetMessage(), id, status.GetSince(), status})
-		case !slot.Serving(t) && t.GetRevision() == service.GetRevision(): // tasks of older revisions will be replaced
+		// Tasks of older revisions will be replaced, unless they wait for their node.
+		case !slot.Serving(t) && (t.GetRevision() == service.GetRevision() || status.GetReason().GetNode().GetWaits()):
 			found = append(found, explanation{notServing(status), id, status.GetSince(), status})
 		case !kept(service, t) && len(s.Live) == 1: // if there is a second task, it explains more than the old one
 			found = append(found, explanation{m.moveReason(t), id, status.GetSince(), nil})

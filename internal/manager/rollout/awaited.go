@@ -1,6 +1,8 @@
 package rollout
 
 import (
+	"fmt"
+	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -53,27 +55,40 @@ func (v *survey) withReason(why *warrenv1.Reason) *warrenv1.Service {
 	return withRollout(v.service, func(r *warrenv1.Rollout) { r.Message, r.Reason = reason.Text(why), why })
 }
 
-// recordSuccess marks the current revision of a service that runs to its end when all its programs have
-// succeeded, so that it never runs again. It returns nil if there is nothing to mark.
+// recordSuccess marks a revision of a service that runs to its end when all its programs have succeeded,
+// so that it never runs again. It returns nil if there is nothing to mark.
 func (v *survey) recordSuccess() *warrenv1.Service {
-	revision, replicas := v.service.GetRevision(), int(v.service.GetSpec().GetReplicated().GetReplicas())
-	if !v.runsToEnd || replicas == 0 || v.succeeded < replicas || slot.Succeeded(v.service, revision) {
-		return nil
+	replicas := int(v.service.GetSpec().GetReplicated().GetReplicas())
+	for _, revision := range slices.Sorted(maps.Keys(v.succeeded)) {
+		if replicas > 0 && v.succeeded[revision] >= replicas && !slot.Succeeded(v.service, revision) {
+			changed := proto.CloneOf(v.service)
+			marked := append(changed.GetSucceededRevisions(), revision)
+			changed.SucceededRevisions = marked[max(0, len(marked)-maxSucceeded):]
+			return changed
+		}
 	}
-	changed := proto.CloneOf(v.service)
-	marked := append(changed.GetSucceededRevisions(), revision)
-	changed.SucceededRevisions = slices.Clone(marked[max(0, len(marked)-maxSucceeded):])
-	return changed
+	return nil
 }
 
 // countSuccess adds a slot of a service that runs to its end to the survey.
 func (v *survey) countSuccess(s *slot.Slot) {
-	switch {
-	case len(s.Live) > 0:
-		v.working = v.working || slices.ContainsFunc(s.Live, func(t *warrenv1.Task) bool {
-			return slot.Running(t) && v.isCurrent(t) && t.GetStatus().GetExit() == nil
-		})
-	case len(s.Ended) > 0 && v.isCurrent(s.Ended[0]) && s.Ended[0].GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_COMPLETE:
-		v.succeeded++
+	for _, t := range s.Live {
+		if progress.MustFinish(v.snapshot, v.service, t) {
+			v.earlier = t
+		}
+		v.working = v.working || v.earlier != nil || v.isCurrent(t) && progress.AtWork(t)
 	}
+	if len(s.Ended) > 0 && s.Ended[0].GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_COMPLETE {
+		v.succeeded[s.Ended[0].GetRevision()]++
+	}
+}
+
+// earlierRunReason returns the reason why the rollout of a migration waits for its own earlier revision.
+func (v *survey) earlierRunReason() *warrenv1.Reason {
+	why := &warrenv1.RolloutReason{Dependency: &warrenv1.DependencyReason{
+		Service: v.service.GetSpec().GetName(), Condition: warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED,
+	}}
+	v.nameTask(why, v.earlier)
+	why.TaskProblem = fmt.Sprintf("still runs the earlier revision %d", v.earlier.GetRevision())
+	return reasonOf(warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE, why)
 }

@@ -40,6 +40,9 @@ func (v *survey) next(failures map[uint64]string) *warrenv1.Service {
 		return v.completeUnstarted()
 	case v.service.GetRevision() != cmp.Or(r.GetTo(), 1):
 		if policy.Underway(r) {
+			if len(r.GetAwaited()) > 0 { // a rollback, which never waits, must not choose this revision
+				failures[r.GetTo()] = "was replaced while it waited for service " + r.GetAwaited()[0].GetService()
+			}
 			return v.withState(abandoned, reasonOf(warrenv1.ReasonCode_REASON_CODE_ROLLOUT_SUPERSEDED,
 				&warrenv1.RolloutReason{Revision: v.service.GetRevision(), By: user(v.service.GetWrittenBy())}))
 		}
@@ -216,12 +219,15 @@ func (v *survey) trackClosed() *warrenv1.Service {
 
 func (v *survey) waitsForNodes() bool { return v.allClosed() || v.blocked }
 
-// trackBlocked records why a blocked rollout waits, and removes this reason afterwards.
+// trackBlocked records that a rollout waits for unavailable tasks or for an earlier migration, and removes
+// this reason afterwards.
 func (v *survey) trackBlocked() *warrenv1.Service {
 	switch code := v.service.GetRollout().GetReason().GetCode(); {
 	case v.blocked:
 		return v.withReason(v.unavailableReason())
-	case code == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE:
+	case v.earlier != nil && v.service.GetWrittenBy() != specs.WrittenByWarren: // a failure remains visible
+		return v.withReason(v.earlierRunReason())
+	case code == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE, code == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE:
 		return v.withReason(nil)
 	}
 	return nil

@@ -58,8 +58,8 @@ func (d *decision) atLimit(c candidate) bool {
 		if d.policy.StopFirst {
 			busy += d.moving
 		}
-		if d.countsMissing() {
-			busy -= d.closedWaiting // canSpare counts them, and lets the update repair other slots
+		if d.policy.StopFirst && c.Number > 0 {
+			busy -= d.closedWaiting // canSpare counts them, but lets repairs and rollbacks continue
 		}
 		// Until the revision's image digest is known, only one task starts, to find out the digest.
 		blind := d.started > 0 && !d.images.digestKnown(d.service.GetRevision())

@@ -105,8 +105,8 @@ func (r *rollouts) affected(s state.Snapshot, c state.Change) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		switch o := cmp.Or(c.After, c.Before).(type) {
 		case *warrenv1.Service:
-			// For a job, only the reports of its tasks matter.
-			if r.awaiting(o.GetSpec().GetName(), yield) && mustComplete(s, c, yield) && !specs.IsJob(o.GetSpec()) {
+			// A rollout can wait for a service through others. For a job, only the reports of its tasks matter.
+			if r.awaiting("", yield) && mustComplete(s, c, yield) && !specs.IsJob(o.GetSpec()) {
 				yield(o.GetMeta().GetId())
 			}
 		case *warrenv1.Node:
@@ -121,7 +121,11 @@ func (r *rollouts) affected(s state.Snapshot, c state.Change) iter.Seq[string] {
 		case *warrenv1.Task:
 			before, _ := c.Before.(*warrenv1.Task)
 			after, _ := c.After.(*warrenv1.Task)
-			if !r.awaiting(o.GetServiceName(), yield) {
+			name := o.GetServiceName()
+			if o.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_FAILED {
+				name = ""
+			}
+			if !r.awaiting(name, yield) {
 				return
 			}
 			if r.underway[o.GetServiceId()] || after != nil && (mayBeDue(s, before, after) || imageFound(s, before, after) || completed(s, after)) {

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/cuemby/warren/internal/manager/loop"
+	"github.com/cuemby/warren/internal/manager/progress"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -115,6 +116,11 @@ func (d *decision) processOutdated(p *slotState, old *warrenv1.Task) {
 // addCandidate adds a slot's task to the tasks that must be replaced.
 func (d *decision) addCandidate(p *slotState, t *warrenv1.Task, why trigger) {
 	if p.closed && why == outdated {
+		return
+	}
+	moves := why > outdated && why != overdue
+	if d.runsToEnd && (moves && progress.AtWork(t) || why == outdated && progress.MustFinish(d.snapshot, d.service, t)) {
+		d.updating++ // the migration may finish
 		return
 	}
 	if why == outdated && d.finished(p) {

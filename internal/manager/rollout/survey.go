@@ -47,10 +47,12 @@ type survey struct {
 	// many slots are missing.
 	availability availability
 	blocked      bool
-	// These fields are set only if the service runs to its end: the number of slots whose program has
-	// succeeded, and whether a program is in its first attempt.
-	succeeded int
+	// These fields are set only if the service runs to its end: the number of slots whose last program has
+	// succeeded, by revision; whether a program is in its first attempt; and such a task of an earlier
+	// revision, which must finish first.
+	succeeded map[uint64]int
 	working   bool
+	earlier   *warrenv1.Task
 
 	// lastStart is when the latest replacement started. It is set only if the policy has a delay.
 	lastStart time.Time
@@ -98,8 +100,10 @@ func newSurvey(s state.Snapshot, service *warrenv1.Service, slots []slot.Slot, i
 			mayComplete: progress.MayComplete(service), runsToEnd: progress.RunsToEnd(s, service),
 		},
 	}
-	if v.runsToEnd && !policy.SideBySide(service) {
-		v.policy.StopFirst = true // two migrations must never run at the same time
+	if v.runsToEnd {
+		v.succeeded = map[uint64]int{}
+		// Two migrations must never run at the same time.
+		v.policy.StopFirst = v.policy.StopFirst || !policy.SideBySide(service)
 	}
 	v.unstarted = specs.AwaitsDependencies(service) && slot.NeverStarted(slots)
 	if underway(service) {
@@ -122,6 +126,9 @@ func newSurvey(s state.Snapshot, service *warrenv1.Service, slots []slot.Slot, i
 		}
 	}
 	v.blocked = v.isBlocked()
+	if v.earlier != nil {
+		v.unfinished++
+	}
 	if v.good == 0 {
 		v.unfinished += v.withoutRoom // the new revision is untested until one of its tasks runs
 	}

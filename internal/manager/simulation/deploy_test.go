@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/progress"
 	"github.com/cuemby/warren/internal/manager/slot"
@@ -205,6 +207,44 @@ func TestStopFirstWaitsWhileMemberIsMissing(t *testing.T) {
 	}
 }
 
+func TestRollbackDoesNotWaitForMissingMember(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, w *world) {
+		db := members(3)
+		db.Spec.Update = &warrenv1.UpdatePolicy{Delay: durationpb.New(time.Minute)}
+		w.add(db)
+		w.expect("the start", w.whole)
+		w.change("db", image(goodImage+":1"))
+		time.Sleep(20 * time.Second) // only the first member is updated
+		lost, _ := w.agentOf("db", 3)
+		lost.crash(forever)
+		w.expect("the wait", w.rolloutReason("db", warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE))
+		w.deploy(map[string]string{"db": goodImage + ":0"})
+		time.Sleep(3 * time.Minute)
+		if s := w.store.Snapshot(); progress.Summary(s, s.Service("db")).GetUpdated() != 2 {
+			t.Errorf("the first member was not rolled back:\n%s", account(s, s.Service("db")))
+		}
+	})
+}
+
+func TestScaleUpWaitsForSlotWithData(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, w *world) {
+		w.add(statetest.Replicated("db", 1, image(goodImage+":0"), func(s *warrenv1.Service) {
+			s.Spec.Task.Container.Mounts = []*warrenv1.Mount{{Type: warrenv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data"}}
+		}))
+		w.expect("the start", w.whole)
+		home, _ := w.agentOf("db", 1)
+		home.silence(3 * time.Second) // the old task stops slowly
+		for replicas := range uint32(2) {
+			w.change("db", func(s *warrenv1.Service) { s.Spec.GetReplicated().Replicas = replicas })
+			time.Sleep(time.Second)
+		}
+		w.expect("the new task", w.whole)
+		if len(home.running()) != 1 {
+			t.Errorf("the task has left its data:\n%s", account(w.store.Snapshot(), w.store.Snapshot().Service("db")))
+		}
+	})
+}
+
 func TestStopFirstRepairsUnhealthyMemberFirst(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, w *world) {
 		w.add(members(3))
@@ -252,7 +292,7 @@ func TestDrainDoesNotDelayRepairOfBrokenMember(t *testing.T) {
 }
 
 // shop starts a database, a migration and a web service, each of which depends on the one before. It
-// returns the number of tasks that each revision of the migration has had. The migration is a job if
+// returns the ids of the tasks that each revision of the migration has had. The migration is a job if
 // `job` is set.
 func (w *world) shop(job bool, edits ...func(*warrenv1.Service)) (runs map[uint64]map[string]bool) {
 	runs = map[uint64]map[string]bool{}
@@ -285,7 +325,7 @@ func (w *world) shop(job bool, edits ...func(*warrenv1.Service)) (runs map[uint6
 		func(s *warrenv1.Service) {
 			s.Spec.Task.Restart = &warrenv1.RestartPolicy{Condition: warrenv1.RestartCondition_RESTART_CONDITION_NONE}
 		}))
-	edits = append(edits, image(goodImage+":0"), needs("migrate", warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED))
+	edits = append(edits, image(goodImage+":0"), completes("migrate"))
 	w.ready["web"] = true // checkStarts does not know programs that end
 	w.add(statetest.Replicated("web", 3, edits...))
 	w.expect("the first deploy", w.converged("db", "migrate", "web"))
@@ -358,6 +398,104 @@ func TestMigrationRunsAgainOnlyAfterFailure(t *testing.T) {
 			t.Errorf("the migration has had the tasks %v, want two only for the failed revision", runs)
 		}
 	})
+}
+
+func TestDeployLetsRunningMigrationFinish(t *testing.T) {
+	for _, job := range []bool{false, true} {
+		t.Run(fmt.Sprint("job=", job), func(t *testing.T) {
+			withCluster(t, 3, func(t *testing.T, w *world) {
+				runs := w.shop(job)
+				w.neverBeforeMigration()
+				w.deploy(map[string]string{"migrate": goodImage + ":endless", "web": goodImage + ":1"})
+				time.Sleep(time.Minute)
+				running := serving(w.store.Snapshot(), "migrate")
+				w.deploy(map[string]string{"migrate": onceImage + ":2", "web": goodImage + ":2"})
+				time.Sleep(5 * time.Minute)
+				s := w.store.Snapshot()
+				if len(running) != 1 || !maps.Equal(serving(s, "migrate"), running) || len(runs[3]) > 0 {
+					t.Fatalf("only the earlier migration must run:\n%s", account(s, s.Service("migrate")))
+				}
+				if s.Revision("web", 2).GetFailure() == "" {
+					t.Error("a rollback could choose the revision that never had its migration")
+				}
+				w.change("migrate", func(s *warrenv1.Service) {
+					s.Orders = &warrenv1.RolloutOrders{Overrides: &warrenv1.RolloutOverrides{Dependencies: true}}
+				})
+				w.expect("the override", w.converged("migrate", "web"))
+				if revision := w.store.Snapshot().Service("web").GetRevision(); revision != 3 {
+					t.Errorf("web has revision %d, want 3", revision)
+				}
+			})
+		})
+	}
+}
+
+func TestStoppedMigrationDoesNotReleaseRollout(t *testing.T) {
+	for name, stop := range map[string]func(*warrenv1.Service){
+		"removed":     func(s *warrenv1.Service) { s.Removing = true },
+		"scaled to 0": func(s *warrenv1.Service) { s.Spec.GetReplicated().Replicas = 0 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, 3, func(_ *testing.T, w *world) {
+				w.shop(false)
+				w.neverBeforeMigration()
+				w.deploy(map[string]string{"migrate": goodImage + ":endless", "web": goodImage + ":1"})
+				time.Sleep(time.Minute)
+				w.change("migrate", stop)
+				w.expect("the failure", w.rolloutReason("web", warrenv1.ReasonCode_REASON_CODE_ROLLOUT_DEPENDENCY_FAILED))
+			})
+		})
+	}
+}
+
+func TestDrainLetsMigrationFinish(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, w *world) {
+		runs := w.shop(false)
+		w.deploy(map[string]string{"migrate": goodImage + ":endless"})
+		time.Sleep(time.Minute)
+		a, task := w.agentOf("migrate", 1)
+		w.edit(a.id, func(n *warrenv1.Node) { n.Spec.Availability = warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN })
+		time.Sleep(time.Minute)
+		if s := w.store.Snapshot(); !serving(s, "migrate")[task] || len(runs[2]) != 1 {
+			t.Errorf("the migration was interrupted:\n%s", account(s, s.Service("migrate")))
+		}
+	})
+}
+
+func TestOptionalMigrationMayFail(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, w *world) {
+		w.shop(false)
+		w.change("web", func(s *warrenv1.Service) { s.Spec.DependsOn[0].Optional = true })
+		w.deploy(map[string]string{"migrate": crashImage + ":1", "web": goodImage + ":1"})
+		time.Sleep(time.Minute)
+		if s := w.store.Snapshot(); s.Service("web").GetRevision() != 2 || w.converged("web")() != nil {
+			t.Errorf("web was not updated:\n%s", account(s, s.Service("web")))
+		}
+	})
+}
+
+func TestFailedMigrationEndsWaitThroughJobs(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, w *world) {
+		w.shop(false)
+		for job, before := range map[string]string{"seed": "migrate", "index": "seed"} {
+			w.ready[job] = true
+			w.add(statetest.Job(job, 1, image(onceImage+":0"), completes(before)))
+		}
+		w.change("web", completes("index"))
+		w.expect("the jobs", w.converged("seed", "index"))
+		w.deploy(map[string]string{"migrate": crashImage + ":1", "seed": onceImage + ":1", "index": onceImage + ":1", "web": goodImage + ":1"})
+		time.Sleep(30 * time.Second)
+		if err := w.rolloutReason("web", warrenv1.ReasonCode_REASON_CODE_ROLLOUT_DEPENDENCY_FAILED)(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// completes returns an edit that makes a service wait for the end of another one.
+func completes(other string) func(*warrenv1.Service) {
+	return func(s *warrenv1.Service) {
+		s.Spec.DependsOn = []*warrenv1.Dependency{{Service: other, Condition: warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED}}
+	}
 }
 
 func TestLongMigrationIsNotStopped(t *testing.T) {

@@ -23,6 +23,7 @@ func TestControlLoopsReactToDeclaredInputs(t *testing.T) {
 	web := statetest.Replicated("web", 1, func(s *warrenv1.Service) {
 		s.Revision, s.Spec.Labels = 2, map[string]string{specs.StackLabel: "shop"}
 		s.Spec.Task.Container.Secrets = []*warrenv1.SecretUse{{Name: "password", Version: 1}}
+		s.Spec.Task.PreStart = []*warrenv1.Step{{}}
 	})
 	revision := statetest.Revision(web)
 	revision.ImagePlatforms = []string{"linux/amd64"}
@@ -34,7 +35,7 @@ func TestControlLoopsReactToDeclaredInputs(t *testing.T) {
 	ofShop := map[string]string{specs.StackLabel: "shop"}
 	// The alerts loop ignores everything while nobody receives alerts.
 	alerting := statetest.Cluster(func(c *warrenv1.Cluster) { c.Spec.Alerts = []*warrenv1.AlertReceiver{{}} })
-	s := statetest.New(t, alerting, statetest.Node("n1"), statetest.Task("a", "web", 1, "n1"), statetest.Task("b", "web", 2, "gone"),
+	s := statetest.New(t, alerting, statetest.Node("n1"), statetest.Task("a", "web", 1, "n1", statetest.Of(2)), statetest.Task("b", "web", 2, "gone"),
 		web, statetest.Global("log"), revision, scan, ofScan, statetest.Task("c", "scan", 0, "n1", statetest.Ended(warrenv1.TaskState_TASK_STATE_FAILED, statetest.Epoch)),
 		statetest.Replicated("app", 1, func(s *warrenv1.Service) {
 			s.Spec.DependsOn = []*warrenv1.Dependency{{Service: "web"}}

@@ -252,7 +252,8 @@ func checkStrength(s state.Snapshot, before, after *warrenv1.Task) error {
 		return nil
 	}
 	deadline := n.GetSpec().GetDrainDeadline()
-	if service.GetSpec().GetGlobal() != nil || slot.StopFirst(service) || deadline != nil && !deadline.AsTime().After(time.Now()) {
+	if service.GetSpec().GetGlobal() != nil || slot.StopFirst(service) || progress.RunsToEnd(s, service) ||
+		deadline != nil && !deadline.AsTime().After(time.Now()) {
 		return nil
 	}
 	of := slot.At(s, after.GetServiceId(), slot.KeyOf(after))

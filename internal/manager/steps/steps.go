@@ -21,7 +21,7 @@ import (
 var declaration = loop.Declaration{
 	Name:    "steps",
 	Decides: "which task runs the steps of pre_start that run once, and which steps have succeeded",
-	Inputs:  []statev1.Table{statev1.Table_TABLE_SERVICE, statev1.Table_TABLE_REVISION, statev1.Table_TABLE_TASK},
+	Inputs:  []statev1.Table{statev1.Table_TABLE_REVISION, statev1.Table_TABLE_TASK},
 	Outputs: []loop.Output{{Table: statev1.Table_TABLE_REVISION, Update: []string{"steps"}}},
 }
 

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/caller"
+	"github.com/cuemby/warren/internal/manager/progress"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -21,6 +22,7 @@ import (
 func (h *Handler) RerunJob(ctx context.Context, req *warrenv1.RerunJobRequest) (*warrenv1.RerunJobResponse, error) {
 	service, _, err := h.edit(ctx, Edit{
 		Ref: req.GetRef(), By: caller.From(ctx).Name, Trace: traceparent.From(ctx),
+		Overrides: &warrenv1.RolloutOverrides{Dependencies: req.GetReplace() && h.isMigration(req.GetRef())},
 		Change: func(service *warrenv1.Service) (*warrenv1.ServiceSpec, error) {
 			name := service.GetSpec().GetName()
 			if !specs.IsJob(service.GetSpec()) {
@@ -38,6 +40,13 @@ func (h *Handler) RerunJob(ctx context.Context, req *warrenv1.RerunJobRequest) (
 		return nil, err
 	}
 	return &warrenv1.RerunJobResponse{Service: service}, nil
+}
+
+// isMigration reports whether a job is a migration, whose running task a new run does not stop by itself.
+func (h *Handler) isMigration(ref string) bool {
+	s := h.Store.Snapshot()
+	job, err := Changeable(s, ref)
+	return err == nil && progress.IsMigration(s, job)
 }
 
 // StopJob implements warrenv1connect.ServiceServiceHandler. It changes nothing if the latest run has

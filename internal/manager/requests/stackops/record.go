@@ -51,9 +51,7 @@ func (p *stackPlan) record(ctx context.Context) {
 		}
 		return
 	}
-	if p.rollbackOf != 0 {
-		p.abandon(current)
-	}
+	p.abandon(current)
 	number := p.stack.GetDeploy() + 1
 	p.transaction.Create(&warrenv1.StackDeploy{
 		Meta: &warrenv1.Meta{Id: state.StackDeployID(name, number)}, Stack: name, Number: number,

@@ -43,16 +43,20 @@ func (p *stackPlan) repeat(d *warrenv1.StackDeploy) {
 	d.Pending = pending
 }
 
-// abandon marks the deploy that a rollback replaces as failed if its rollouts have not ended, as
-// after the timeout of `stack deploy --atomic`.
+// abandon marks the deploy that is replaced as failed if its rollouts have not ended, as after the timeout
+// of `stack deploy --atomic`.
 func (p *stackPlan) abandon(d *warrenv1.StackDeploy) {
+	what := "the stack was deployed again"
+	if p.rollbackOf != 0 {
+		what = "the stack was rolled back"
+	}
 	failures := slices.Clone(d.GetFailures())
 	for _, service := range p.services {
 		name, r := service.spec.GetName(), service.before.GetRollout()
 		if requests.Underway(r) && r.GetTo() == d.GetPending()[name] && service.revision != r.GetTo() && len(failures) < deploys.MaxFailures {
 			failures = append(failures, &warrenv1.DeployFailure{
 				Service: name, At: timestamppb.Now(),
-				Message: "the stack was rolled back before the rollout was complete" + texts.WithPrefix(": ", r.GetMessage()),
+				Message: what + " before the rollout was complete" + texts.WithPrefix(": ", r.GetMessage()),
 			})
 		}
 	}
