@@ -239,7 +239,8 @@ func TestCommandJSONOutputHasExpectedKeys(t *testing.T) {
 			err = parsed.Run(s)
 			s.Close()
 		}
-		if err != nil {
+		// There is no registry, so `image outdated` prints its list and then fails.
+		if err != nil && !slices.Contains(line, "outdated") {
 			t.Errorf("%q: %v\n%s", line, err, said.Bytes())
 		}
 		return out.Bytes()

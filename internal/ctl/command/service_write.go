@@ -131,6 +131,8 @@ func (s *Session) checkNewFields(ctx context.Context, spec *warrenv1.ServiceSpec
 	}
 	res, err := s.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
 	switch {
+	case connect.CodeOf(err) == connect.CodePermissionDenied:
+		return nil // managers with an earlier version refuse all calls of a stack's user
 	case err != nil:
 		return err
 	case res.GetCluster().GetFormat() >= secondFormat:

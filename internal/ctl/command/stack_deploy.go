@@ -115,6 +115,8 @@ func (c *StackDeploy) Run(ctx context.Context, s *Session) error {
 		return nil
 	case errors.Is(err, failure.ErrInterrupted):
 		return err
+	case s.deployedAgain(ctx, res.GetStack()):
+		s.Err.Printf("Another deploy or a rollback has changed %s in the meantime: see `warrenctl stack history %[1]s`.", c.Stack)
 	case c.Atomic:
 		return errors.Join(err, c.undo(ctx, s, was, res))
 	case deployBefore(was) > 0 && deployBefore(was) < res.GetStack().GetDeploy() && s.keepsChanges(ctx, c.Stack, changes):
@@ -122,6 +124,12 @@ func (c *StackDeploy) Run(ctx context.Context, s *Session) error {
 			c.Stack, c.Stack, deployBefore(was))
 	}
 	return err
+}
+
+// deployedAgain reports whether a stack has a later deploy, which a rollback would undo.
+func (s *Session) deployedAgain(ctx context.Context, deployed *warrenv1.Stack) bool {
+	now, err := s.stack(ctx, deployed.GetMeta().GetId())
+	return err == nil && now.GetEntry().GetStack().GetDeploy() > deployed.GetDeploy()
 }
 
 // keepsChanges reports whether a change of a failed deploy may still apply, because its service has not

@@ -208,7 +208,7 @@ var Keys = []Key{
 	{Path: "services.*.networks.*.mac_address", Use: Refused, Text: "use the name of the service to find it"},
 	{Path: "services.*.mac_address", Use: Refused, Text: "use the name of the service to find it"},
 	{Path: "services.*.network_mode", Field: "task.network", Text: "host, none or bridge"},
-	{Path: "services.*.links", Text: "the other names are aliases of the linked service. The first start waits for this service, as with depends_on"},
+	{Path: "services.*.links", Text: "the other names are aliases of the linked service. The service waits for it, as with depends_on"},
 	{Path: "services.*.external_links", Use: Refused, Text: "join the network of the other service: declare it below networks with external: true"},
 	{Path: "services.*.expose", Use: Ignored, Text: "services on the same network reach all ports of each other"},
 	{Path: "services.*.ports", Field: "endpoint.ports"},
@@ -266,7 +266,7 @@ var Keys = []Key{
 	// Keys for starts, restarts, health checks and logs.
 	{Path: "services.*.restart", Field: "task.restart", format: restart, Text: "deploy.restart_policy has priority; without both, a service restarts always, or on-failure if another one waits until it has completed"},
 	{Path: "services.*.scale", Field: "replicated.replicas"},
-	{Path: "services.*.depends_on", Field: "depends_on", Text: "only the first start waits"},
+	{Path: "services.*.depends_on", Field: "depends_on", Text: "[orders starts and updates](../compose.md#order-and-migrations)"},
 	{Path: "services.*.depends_on.*.condition"},
 	{Path: "services.*.depends_on.*.required"},
 	{Path: "services.*.depends_on.*.restart", Use: Ignored, Same: []string{"false"}, Text: "a service finds the new tasks of another one through its name, so it needs no restart"},

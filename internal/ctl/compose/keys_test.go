@@ -147,7 +147,7 @@ labels that are not listed here, and about routers that have no route.
 	b.WriteString(`
 ## Automatic updates
 
-The keys ` + "`auto-update` and `auto-update-window`" + ` below ` + "`x-warren`" + ` install [newer
+The keys ` + "`auto-update`, `auto-update-window` and `auto-update-min-age`" + ` below ` + "`x-warren`" + ` install [newer
 images](../automatic-updates.md). Labels of Shepherd, Watchtower and Diun do the same, in
 ` + "`labels` or `deploy.labels`" + `:
 

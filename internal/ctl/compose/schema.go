@@ -285,6 +285,8 @@ func unknownKey(path []string, key string, e *entry) string {
 		return fmt.Sprintf("%s looks like a service: write it below the key services", key)
 	case meant != "":
 		return fmt.Sprintf("unknown key %s: did you mean %s?", key, meant)
+	case len(elsewhere) > 0 && elsewhere[0] == key:
+		return fmt.Sprintf("%s is a key of the service, and cannot stand here: move it, or remove it", key)
 	case len(elsewhere) > 0:
 		return fmt.Sprintf("the key %s does not belong here: did you mean %s?", key, elsewhere[0])
 	case len(path) == 0:

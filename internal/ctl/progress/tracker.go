@@ -78,7 +78,8 @@ type Tracker struct {
 	lost    string                         // why the manager cannot be reached; empty if it can
 	cause   *warrenv1.Cause                // why the service is stuck; nil if it is not, or if unknown
 	removed bool
-	toMove  int // number of tasks that are still to be moved
+	rolled  bool // the rollout of the command was complete
+	toMove  int  // number of tasks that are still to be moved
 
 	steady   time.Time // since when the service is in the requested state and no task changes; else zero
 	slots    []slotState
@@ -256,7 +257,7 @@ func (t *Tracker) decide(now time.Time) {
 	case t.removed:
 		t.verdict, t.why = Stuck, "it was removed in the meantime"
 	case t.isJob() && t.decideJob():
-	case !t.isJob() && t.decideRollout():
+	case !t.isJob() && (t.decideReplaced() || t.decideRollout()):
 	case !t.isJob() && !t.steady.IsZero() && reached(t.arrivesAt(), 0) && !t.rolling():
 		t.settle()
 	case !t.isJob() && t.decideEnded():

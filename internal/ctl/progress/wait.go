@@ -20,11 +20,27 @@ func (t *Tracker) waitCode() warrenv1.ReasonCode {
 	return 0
 }
 
+// awaitsEarlierRun reports whether the rollout of a migration waits for a task of its own earlier revision.
+func (t *Tracker) awaitsEarlierRun() bool {
+	return t.waitCode() == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE &&
+		t.rollout().GetReason().GetRollout().GetDependency().GetService() == t.target.Name
+}
+
+// onlyLostTasksLeft reports whether all running tasks are updated and serve, and the others have no node.
+func (t *Tracker) onlyLostTasksLeft() bool {
+	p, why := t.latest.GetProgress(), t.latest.GetProgress().GetReasonDetails()
+	lost := why.GetNode().GetWaits() || why.GetCode() == warrenv1.ReasonCode_REASON_CODE_NO_NODE_FITS
+	return t.target.Revision != 0 && lost && p.GetRunning() == p.GetUpdated() && p.GetServing() == p.GetRunning()
+}
+
 // override returns how users end the wait of the rollout. It is empty if the rollout does not wait.
 func (t *Tracker) override() string {
 	var text, flag string
 	switch t.waitCode() {
 	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE:
+		if t.awaitsEarlierRun() {
+			return fmt.Sprintf("to stop it in the middle: `warrenctl service update %s --no-deps`", t.target.Name)
+		}
 		text, flag = "to update without waiting", "--no-deps"
 	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE:
 		text, flag = "to stop a task anyway", "--ignore-unavailable"

@@ -69,7 +69,7 @@ func StackDeploys(deploys []*warrenv1.StackDeploy, now time.Time) *output.Table 
 			ID: d.GetMeta().GetId(), Name: name, Object: d,
 			Cells: []output.Cell{
 				cell(name), cell(strconv.Itoa(len(images))), cell(Ago(d.GetMeta().GetCreatedAt(), now)),
-				cell(d.GetBy()), {Text: strings.Join(notes, ", "), Colour: colour}, cell(strings.Join(images, ", ")),
+				cell(d.GetBy()), {Text: strings.Join(notes, ", "), Colour: colour}, cell(strings.Join(distinct(images), ", ")),
 				{Text: failureOf(d), Colour: colour},
 			},
 		})
@@ -181,4 +181,15 @@ func StackCounts(changes []*warrenv1.StackChange) string {
 		}
 	}
 	return strings.Join(said, ", ")
+}
+
+// distinct returns the texts without repetitions, in their order.
+func distinct(texts []string) (once []string) {
+	seen := map[string]bool{}
+	for _, text := range texts {
+		if !seen[text] {
+			seen[text], once = true, append(once, text)
+		}
+	}
+	return once
 }

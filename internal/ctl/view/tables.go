@@ -80,6 +80,9 @@ func standing(s *warrenv1.Service, p *warrenv1.ServiceProgress) string {
 	if n := silent(p); n > 0 {
 		said = append(said, fmt.Sprintf("%d not serving", n))
 	}
+	if p.GetRunsToEnd() && p.GetConverged() {
+		said = append(said, "completed")
+	}
 	switch s.GetRollout().GetState() {
 	case warrenv1.RolloutState_ROLLOUT_STATE_RUNNING:
 		said = append(said, fmt.Sprintf("%d updated", p.GetUpdated()))
