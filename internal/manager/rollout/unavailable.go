@@ -32,6 +32,9 @@ func (v *survey) countAvailability(p *slotState) {
 			v.availability.next++
 		}
 	}
+	if t == nil && len(p.Live) > 0 && v.rejoins(p.Live[0]) {
+		v.availability.missing++
+	}
 	if p.missing = t != nil; !p.missing || p.failed {
 		return
 	}
@@ -43,6 +46,14 @@ func (v *survey) countAvailability(p *slotState) {
 	if unplaced || slot.Silent(v.snapshot.Node(t.GetNodeId())) {
 		v.availability.away = append(v.availability.away, t)
 	}
+}
+
+// rejoins reports whether the node of a member has just returned. The first report after a reboot can still
+// describe the earlier run, and the member needs the same time to join its peers as a new one.
+func (v *survey) rejoins(t *warrenv1.Task) bool {
+	since := v.snapshot.Node(t.GetNodeId()).GetStatus().GetSince()
+	returned := since.AsTime().After(t.GetMeta().GetCreatedAt().AsTime())
+	return returned && v.service.GetSpec().GetReplicated().GetReplicas() > 1 && !v.elapsed(since, max(v.policy.Monitor, v.policy.Delay))
 }
 
 // countsMissing reports whether missing slots count against the parallelism of an update.

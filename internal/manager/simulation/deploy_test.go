@@ -207,6 +207,24 @@ func TestStopFirstWaitsWhileMemberIsMissing(t *testing.T) {
 	}
 }
 
+func TestReturnedMemberGetsTheDelay(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, w *world) {
+		db := members(3)
+		db.Spec.Update = &warrenv1.UpdatePolicy{Delay: durationpb.New(30 * time.Second)}
+		w.add(db)
+		w.expect("the start", w.whole)
+		lost, _ := w.agentOf("db", 3)
+		lost.cut(time.Minute)
+		time.Sleep(30 * time.Second)
+		w.change("db", image(goodImage+":1"))
+		time.Sleep(55 * time.Second)
+		if s := w.store.Snapshot(); len(serving(s, "db")) != 3 || progress.Summary(s, s.Service("db")).GetUpdated() != 0 {
+			t.Errorf("want three old tasks:\n%s", account(s, s.Service("db")))
+		}
+		w.expect("the update", w.whole)
+	})
+}
+
 func TestRollbackDoesNotWaitForMissingMember(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, w *world) {
 		db := members(3)
