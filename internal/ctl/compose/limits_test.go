@@ -12,16 +12,16 @@ import (
 func TestComposeFilesThatExpandAreRefused(t *testing.T) {
 	const web = "services: {web: {image: app}}\n"
 	large := strings.Repeat("x", 1<<20)
-	doubling := "V0=0123456789\n"
+	doubling := []byte("V0=0123456789\n")
 	for i := range 40 {
-		doubling += fmt.Sprintf("V%d=${V%d}${V%[2]d}\n", i+1, i)
+		doubling = fmt.Appendf(doubling, "V%d=${V%d}${V%[2]d}\n", i+1, i)
 	}
 	uses := "x-uses: [" + strings.Repeat("*a,", 20_000) + "]\n"
 	for name, files := range map[string]map[string]string{
 		"anchor":   {"compose.yaml": "x-a: &a " + large + "\n" + uses + web},
 		"key":      {"compose.yaml": "x-a: &a\n  ? " + large + "\n  : 1\n" + uses + web},
-		".env":     {"compose.yaml": web, ".env": doubling},
-		"env_file": {"compose.yaml": "services: {web: {image: app, env_file: web.env}}\n", "web.env": doubling},
+		".env":     {"compose.yaml": web, ".env": string(doubling)},
+		"env_file": {"compose.yaml": "services: {web: {image: app, env_file: web.env}}\n", "web.env": string(doubling)},
 		"variable": {"compose.yaml": "x-a: " + strings.Repeat("${A}", 20_000) + "\n" + web, ".env": "A=" + large},
 	} {
 		t.Run(name, func(t *testing.T) {
