@@ -120,8 +120,12 @@ func (c *StackDeploy) Run(ctx context.Context, s *Session) error {
 	case c.Atomic:
 		return errors.Join(err, c.undo(ctx, s, was, res))
 	case deployBefore(was) > 0 && deployBefore(was) < res.GetStack().GetDeploy() && s.keepsChanges(ctx, c.Stack, changes):
-		s.Err.Printf("The other services of %s keep the new version. `warrenctl stack rollback %s` returns all of them to deploy %d.",
-			c.Stack, c.Stack, deployBefore(was))
+		back := fmt.Sprintf("`warrenctl stack rollback %s` returns all of them to deploy %d.", c.Stack, deployBefore(was))
+		if len(was.GetDeploy().GetFailures()) > 0 {
+			back = fmt.Sprintf("Deploy %d has failed, too: choose one from `warrenctl stack history %s` for `warrenctl stack rollback %[2]s --to`.",
+				deployBefore(was), c.Stack)
+		}
+		s.Err.Printf("The other services of %s keep the new version. %s", c.Stack, back)
 	}
 	return err
 }
@@ -340,7 +344,7 @@ func deployBefore(was *warrenv1.GetStackResponse) uint64 {
 func (c *StackDeploy) undo(ctx context.Context, s *Session, was *warrenv1.GetStackResponse, failed *warrenv1.DeployStackResponse) error {
 	switch before := deployBefore(was); {
 	case before == failed.GetStack().GetDeploy():
-		// The content of the stack was the same before this command, so there is no change to undo.
+		s.Err.Printf("Nothing is rolled back, because %s had the same content before this command.", c.Stack)
 		return nil
 	case before > 0:
 		return c.rollBackStack(ctx, s, c.Stack, before, "text")
