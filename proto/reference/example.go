@@ -56,14 +56,15 @@ func example(m protoreflect.MessageDescriptor, called string) string {
 }
 
 // needed reports whether an example must contain a field, because the field's rules require it, or
-// because it is a name or a number without which the call makes no sense.
+// because it is a name, an image or a number without which the call makes no sense.
 func needed(f protoreflect.FieldDescriptor) bool {
 	rules := fieldRules(f)
 	if o := f.ContainingOneof(); o != nil && !o.IsSynthetic() {
 		return mustChoose(o) && o.Fields().Get(0) == f
 	}
 	return rules.GetRequired() || rules.GetString().GetMinLen() > 0 || rules.GetBytes().GetMinLen() > 0 || rules.GetRepeated().GetMinItems() > 0 ||
-		rules.GetUint32().GetGte() > 0 || len(rules.GetEnum().GetNotIn()) > 0 || len(rules.GetEnum().GetIn()) > 0 || f.Name() == "name" || f.Name() == "replicas"
+		rules.GetUint32().GetGte() > 0 || len(rules.GetEnum().GetNotIn()) > 0 || len(rules.GetEnum().GetIn()) > 0 ||
+		f.Name() == "name" || f.Name() == "replicas" || f.FullName() == "warren.v1.ContainerSpec.image"
 }
 
 // samples are the JSON values of fields that need specific values.
