@@ -154,7 +154,7 @@ func checkStarts(s state.Snapshot, changes []state.Change, ready map[string]bool
 	for service := range s.Services() {
 		id := service.GetMeta().GetId()
 		if depends := service.GetSpec().GetDependsOn(); len(depends) > 0 && !ready[id] {
-			ready[id] = !slices.ContainsFunc(depends, func(d *warrenv1.Dependency) bool { return !reached(s, d) })
+			ready[id] = !slices.ContainsFunc(depends, func(d *warrenv1.Dependency) bool { return !reached(s, service, d) })
 		}
 	}
 	return nil
@@ -162,10 +162,13 @@ func checkStarts(s state.Snapshot, changes []state.Change, ready map[string]bool
 
 // reached reports whether another service meets a condition now. Programs in the simulation never end
 // with exit code 0.
-func reached(s state.Snapshot, d *warrenv1.Dependency) bool {
+func reached(s state.Snapshot, service *warrenv1.Service, d *warrenv1.Dependency) bool {
 	other := s.ServiceByName(d.GetService())
 	if other == nil || other.GetRemoving() {
 		return d.GetOptional()
+	}
+	if d.GetOptional() && progress.GaveUp(s, service, other) {
+		return true
 	}
 	up := map[slot.Key]bool{}
 	for t := range s.TasksByService(other.GetMeta().GetId()) {
