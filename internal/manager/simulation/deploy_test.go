@@ -31,6 +31,13 @@ func withCluster(t *testing.T, nodes int, test func(*testing.T, *world)) {
 	})
 }
 
+// betweenCommits calls f while no commit is being checked.
+func (w *world) betweenCommits(f func()) {
+	w.checking.Lock()
+	defer w.checking.Unlock()
+	f()
+}
+
 func image(name string) func(*warrenv1.Service) {
 	return func(s *warrenv1.Service) { s.Spec.Task.Container.Image = name }
 }
@@ -310,11 +317,11 @@ func TestDrainDoesNotDelayRepairOfBrokenMember(t *testing.T) {
 }
 
 // shop starts a database, a migration and a web service, each of which depends on the one before. It
-// returns the ids of the tasks that each revision of the migration has had. The migration is a job if
+// returns a function that counts the tasks of a revision of the migration. The migration is a job if
 // `job` is set.
-func (w *world) shop(job bool, edits ...func(*warrenv1.Service)) (runs map[uint64]map[string]bool) {
-	runs = map[uint64]map[string]bool{}
-	w.rule = func(w *world) error {
+func (w *world) shop(job bool, edits ...func(*warrenv1.Service)) (runsOf func(revision uint64) int) {
+	runs := map[uint64]map[string]bool{}
+	rule := func(w *world) error {
 		s := w.store.Snapshot()
 		for t := range s.TasksByService("migrate") {
 			if runs[t.GetRevision()] == nil {
@@ -338,22 +345,30 @@ func (w *world) shop(job bool, edits ...func(*warrenv1.Service)) (runs map[uint6
 	if job {
 		newMigration = statetest.Job
 	}
+	w.betweenCommits(func() {
+		w.rule = rule
+		w.ready["web"] = true // checkStarts does not know programs that end
+	})
 	w.add(members(1))
 	w.add(newMigration("migrate", 1, image(onceImage+":0"), needs("db", warrenv1.DependencyCondition_DEPENDENCY_CONDITION_HEALTHY),
 		func(s *warrenv1.Service) {
 			s.Spec.Task.Restart = &warrenv1.RestartPolicy{Condition: warrenv1.RestartCondition_RESTART_CONDITION_NONE}
 		}))
 	edits = append(edits, image(goodImage+":0"), completes("migrate"))
-	w.ready["web"] = true // checkStarts does not know programs that end
 	w.add(statetest.Replicated("web", 3, edits...))
 	w.expect("the first deploy", w.converged("db", "migrate", "web"))
-	return runs
+	return func(revision uint64) (n int) {
+		w.betweenCommits(func() { n = len(runs[revision]) })
+		return n
+	}
 }
 
 // neverBeforeMigration makes the test fail if web gets a task of a revision before the migration's
 // revision with the same number has succeeded.
 func (w *world) neverBeforeMigration() {
 	succeeded := map[uint64]bool{1: true}
+	w.checking.Lock()
+	defer w.checking.Unlock()
 	w.watch = func(s state.Snapshot) {
 		for t := range s.TasksByService("migrate") {
 			if t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_COMPLETE {
@@ -387,8 +402,8 @@ func TestRolloutWaitsForMigration(t *testing.T) {
 					if s := w.store.Snapshot(); s.Service("web").GetRevision() != 2 || !maps.Equal(serving(s, "web"), before) {
 						t.Errorf("the old tasks were touched:\n%s", account(s, s.Service("web")))
 					}
-					if len(runs[1]) != 1 || len(runs[2]) != 1 || len(runs[3]) != 1 {
-						t.Errorf("the migration has had the tasks %v, want one for each revision", runs)
+					if runs(1) != 1 || runs(2) != 1 || runs(3) != 1 {
+						t.Errorf("the migration has had %d, %d and %d tasks, want one for each revision", runs(1), runs(2), runs(3))
 					}
 				})
 			})
@@ -412,8 +427,8 @@ func TestMigrationRunsAgainOnlyAfterFailure(t *testing.T) {
 		w.manager.resign()
 		w.manager.lead()
 		w.expect("the first revision again", w.converged("migrate", "web"))
-		if len(runs[1]) != 1 || len(runs[2]) != 2 || len(runs[3]) != 1 {
-			t.Errorf("the migration has had the tasks %v, want two only for the failed revision", runs)
+		if runs(1) != 1 || runs(2) != 2 || runs(3) != 1 {
+			t.Errorf("the migration has had %d, %d and %d tasks, want two only for the failed revision", runs(1), runs(2), runs(3))
 		}
 	})
 }
@@ -430,7 +445,7 @@ func TestDeployLetsRunningMigrationFinish(t *testing.T) {
 				w.deploy(map[string]string{"migrate": onceImage + ":2", "web": goodImage + ":2"})
 				time.Sleep(5 * time.Minute)
 				s := w.store.Snapshot()
-				if len(running) != 1 || !maps.Equal(serving(s, "migrate"), running) || len(runs[3]) > 0 {
+				if len(running) != 1 || !maps.Equal(serving(s, "migrate"), running) || runs(3) > 0 {
 					t.Fatalf("only the earlier migration must run:\n%s", account(s, s.Service("migrate")))
 				}
 				if s.Revision("web", 2).GetFailure() == "" {
@@ -474,7 +489,7 @@ func TestDrainLetsMigrationFinish(t *testing.T) {
 		a, task := w.agentOf("migrate", 1)
 		w.edit(a.id, func(n *warrenv1.Node) { n.Spec.Availability = warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN })
 		time.Sleep(time.Minute)
-		if s := w.store.Snapshot(); !serving(s, "migrate")[task] || len(runs[2]) != 1 {
+		if s := w.store.Snapshot(); !serving(s, "migrate")[task] || runs(2) != 1 {
 			t.Errorf("the migration was interrupted:\n%s", account(s, s.Service("migrate")))
 		}
 	})
@@ -496,7 +511,7 @@ func TestFailedMigrationEndsWaitThroughJobs(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, w *world) {
 		w.shop(false)
 		for job, before := range map[string]string{"seed": "migrate", "index": "seed"} {
-			w.ready[job] = true
+			w.betweenCommits(func() { w.ready[job] = true })
 			w.add(statetest.Job(job, 1, image(onceImage+":0"), completes(before)))
 		}
 		w.change("web", completes("index"))
@@ -536,7 +551,7 @@ func TestLongMigrationIsNotStopped(t *testing.T) {
 			t.Errorf("the migration must run, and must not count as done:\n%s", account(s, s.Service("migrate")))
 		}
 
-		w.watch = nil
+		w.betweenCommits(func() { w.watch = nil })
 		w.deploy(map[string]string{"web": goodImage + ":2"})
 		w.expect("the next wait", w.rolloutReason("web", warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE))
 		w.change("web", func(s *warrenv1.Service) {

@@ -98,6 +98,9 @@ type world struct {
 	failing failures             // the failures in each slot
 	rule    func(*world) error   // an additional rule, checked after every commit, or nil
 
+	// checking is locked while a commit is checked. Lock it to change the checks of a world that runs.
+	checking sync.Mutex
+
 	mu     sync.Mutex
 	trace  []deed
 	broken *breach // the first broken rule
@@ -115,6 +118,8 @@ func newWorld(t *testing.T, seed uint64, size scale) *world {
 	proposer := statetest.NewProposer(w.store)
 	_, feed := w.store.Watch()
 	proposer.OnCommit(func(_, after state.Snapshot) {
+		w.checking.Lock()
+		defer w.checking.Unlock()
 		w.commits++
 		changes := feed.Take().Changes
 		if b := checkCommit(after, changes); b != nil {
