@@ -34,8 +34,8 @@ func (l *Limits) RetryAfter() time.Duration {
 	return l.retryAfter
 }
 
-// Answered reports whether any request has got an answer, also an error. Then the registry is not
-// down, even if it does not answer the requests for one repository.
+// Answered reports whether any request has received a response, even one with an error status. If so,
+// the registry is not down, although the requests for one repository may hang.
 func (l *Limits) Answered() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,9 +15,10 @@ import (
 
 // patience contains the time limits for each host of a registry.
 type patience struct {
-	// connect limits the DNS lookup with the connection, and also the TLS handshake.
+	// connect is the time limit for the DNS lookup and the TCP connection together. The TLS handshake
+	// has the same limit.
 	connect time.Duration
-	// ask limits one question, including the login before the first one.
+	// ask is the time limit for one request. For the first request, it includes the login.
 	ask time.Duration
 }
 

@@ -95,7 +95,8 @@ func TestRemovedHeldTaskLeavesNothing(t *testing.T) {
 	})
 }
 
-// A container without a process counts as run if the program must not run twice. A trial container must not.
+// If a program must not run twice, a restarted agent treats a container without a process as an attempt
+// that has run. It must not do this with a trial container.
 func TestTrialContainerOfKilledAgentIsNoAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)

@@ -11,8 +11,8 @@ import (
 const (
 	// startTime is the age until which such failures are excused.
 	startTime = 500 * time.Millisecond
-	// youngTime is the same for the statuses 502 to 504, which usually mean "not ready". Until this
-	// age, a task may also fail more requests than later, because its caches are cold.
+	// youngTime replaces startTime for the statuses 502 to 504, which usually mean "not ready". Until
+	// this age, a task may also fail more requests than later, because its caches are cold.
 	youngTime = 3 * time.Second
 )
 

@@ -148,7 +148,8 @@ func (u *update) dated(o *warrenv1.UpdateObstacle, now time.Time) *warrenv1.Upda
 	if was.GetCode() == o.GetCode() && was.GetService() == o.GetService() || was.GetCode() == imagesDeleted && o.GetCode() == tooYoung {
 		o.Since = was.GetSince()
 	}
-	// One of the images found in all this time would be old enough, if the registry had kept it.
+	// After such a long wait, an image should have reached the minimum age. If none has, the registry
+	// deletes each image earlier.
 	if minAge := u.service.GetSpec().GetAutoUpdate().GetMinAge().AsDuration(); o.GetCode() == tooYoung &&
 		now.Sub(o.GetSince().AsTime()) > 2*minAge+releaseTime {
 		o.Code = imagesDeleted

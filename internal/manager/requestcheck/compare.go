@@ -60,8 +60,8 @@ func Compare(reports []*warrenv1.RequestCounts) *warrenv1.RequestComparison {
 	for _, share := range slices.Sorted(maps.Keys(byShare)) {
 		together = append(together, byShare[share])
 	}
-	// If the revisions have run side by side, the end of the rollout does not count. Without old
-	// tasks, a failure of a database would look like a failure of the new revision.
+	// If the revisions have run side by side, ignore the requests after the last old task has
+	// stopped. In that time, a failure of a database would look like a failure of the new revision.
 	if c := judge(together); c.GetNewRequests()+c.GetOldRequests() >= minFailures || alone.new.requests == 0 {
 		return c
 	}

@@ -46,7 +46,8 @@ func chance(tables ...table) float64 {
 }
 
 // chanceAtRate returns the probability of at least so many failures, if each request fails with a
-// known probability. Against a very large group, Fisher's test is the binomial test.
+// known probability. This is the binomial test: Fisher's test gives the same result if the second
+// group is very large.
 func chanceAtRate(requests, failed int64, rate float64) float64 {
 	const large = 1 << 30
 	return chance(table{requests, failed, large, int64(rate * large)})

@@ -46,7 +46,7 @@ type received struct {
 	changed bool
 }
 
-// NewWorker returns a worker without counts.
+// NewWorker returns a worker that has not received any request counts yet.
 func NewWorker(store *state.Store, proposer loop.Proposer, logger *slog.Logger) *Worker {
 	return &Worker{store: store, proposer: proposer, logger: logger, wake: make(chan struct{}, 1), services: map[string]*received{}}
 }

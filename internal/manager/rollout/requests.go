@@ -31,8 +31,8 @@ func (v *survey) awaitsRequests() bool {
 		!v.elapsed(c.GetSuspectSince(), min(suspicionTime, v.policy.ProgressDeadline/2))
 }
 
-// requestSummary returns the message of a rollout that becomes complete. It is empty if the requests
-// of the service were not compared.
+// requestSummary returns the result of the request check, as the message of a completed rollout. It is
+// empty if the requests of the service were not compared.
 func (v *survey) requestSummary() string {
 	if v.unstarted || policy.Compared(v.service) == nil {
 		return ""
