@@ -197,3 +197,12 @@ func bytes(n int64) string {
 	s := strconv.FormatFloat(amount, 'f', 2, 64)
 	return strings.TrimSuffix(strings.TrimRight(s, "0"), ".") + " " + units[unit]
 }
+
+// AfterWaits returns the message of a waiting task in the form that follows the word "waits". Many
+// of these messages start with this word themselves.
+func AfterWaits(message string) string {
+	if rest, ok := strings.CutPrefix(message, "waits "); ok {
+		return " " + rest
+	}
+	return ": " + message
+}

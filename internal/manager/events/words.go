@@ -389,7 +389,7 @@ func (w *recorder) task(before, t *warrenv1.Task, removed bool) {
 		add("displaced", "is being moved to balance its service")
 	}
 	if pending(t) && t.GetStatus().GetMessage() != "" && before.GetStatus().GetMessage() == "" {
-		add("waiting", "waits: %s", t.GetStatus().GetMessage()) // once: numbers change every second
+		add("waiting", "waits%s", reason.AfterWaits(t.GetStatus().GetMessage())) // once: numbers change every second
 	}
 	w.progress(add, before.GetStatus(), t)
 	w.health(add, before.GetStatus(), t.GetStatus())

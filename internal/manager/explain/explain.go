@@ -1,99 +1,45 @@
 package explain
 
 import (
-	"cmp"
-	"fmt"
-	"strings"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
-	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/manager/condition"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// maxQuoteBytes limits the text that one line quotes from a program or a node.
-const maxQuoteBytes = 300
-
 // sources is the data on which an explanation is based.
 type sources struct {
-	state.Snapshot
+	condition.Judge
 	events []*warrenv1.Event // the events that the manager remembers, oldest first
-	now    time.Time
 }
 
-// nodeName returns a node's hostname, or its id if the hostname is unknown.
-func (s sources) nodeName(id string) string {
-	return cmp.Or(s.Hostname(id), id)
+// Service explains why a service is not as desired, and lists what happened to it.
+func Service(at state.Snapshot, service *warrenv1.Service, events []*warrenv1.Event, now time.Time) *warrenv1.ExplainResponse {
+	s := sources{condition.New(at, now), events}
+	return with(s.ExplainService(service), s.serviceHistory(service))
 }
 
-// taskName returns a task's name, such as web.3.
-func (s sources) taskName(t *warrenv1.Task) string {
-	return lifecycle.Name(t, s.nodeName(t.GetNodeId()))
+// Task explains why a task does not run, or why it is being stopped, and lists what happened to it.
+func Task(at state.Snapshot, t *warrenv1.Task, events []*warrenv1.Event, now time.Time) *warrenv1.ExplainResponse {
+	s := sources{condition.New(at, now), events}
+	return with(s.ExplainTask(t), s.taskHistory(t))
 }
 
-// at(time) returns the time as text. It omits the date if the date is today.
-func (s sources) at(t *timestamppb.Timestamp) string {
-	when := t.AsTime().UTC()
-	if when.Format(time.DateOnly) == s.now.UTC().Format(time.DateOnly) {
-		return when.Format("15:04:05 UTC")
-	}
-	return when.Format("2006-01-02 15:04:05 UTC")
+// Node explains what is wrong with a node, and lists what happened to it.
+func Node(at state.Snapshot, n *warrenv1.Node, events []*warrenv1.Event, now time.Time) *warrenv1.ExplainResponse {
+	s := sources{condition.New(at, now), events}
+	return with(s.ExplainNode(n), s.nodeHistory(n))
 }
 
-// since(time) returns " since TIME", or an empty string if the time is unknown.
-func (s sources) since(t *timestamppb.Timestamp) string {
-	if t == nil {
-		return ""
-	}
-	return " since " + s.at(t)
+// Schedule explains why the last runs of a schedule have failed or did not start, and lists what
+// happened to the schedule.
+func Schedule(at state.Snapshot, schedule *warrenv1.Schedule, events []*warrenv1.Event, now time.Time) *warrenv1.ExplainResponse {
+	s := sources{condition.New(at, now), events}
+	return with(s.ExplainSchedule(schedule), s.scheduleHistory(schedule))
 }
 
-// word converts the name of an enum value to a word, such as TASK_STATE_RUNNING to running.
-func word(value, prefix string) string {
-	return strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(value, prefix)), "_", "-")
-}
-
-func plural(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
-
-// firstLine returns the first line of a text, without empty lines before it.
-func firstLine(text string) string {
-	line, _, _ := strings.Cut(strings.TrimSpace(text), "\n")
-	return bounded(line)
-}
-
-// lastLine returns the last line of a text, without empty lines after it.
-func lastLine(text string) string {
-	text = strings.TrimSpace(text)
-	return bounded(text[strings.LastIndexByte(text, '\n')+1:])
-}
-
-func bounded(line string) string {
-	line = strings.TrimSpace(line)
-	if len(line) > maxQuoteBytes {
-		line = strings.ToValidUTF8(line[:maxQuoteBytes], "") + "…"
-	}
-	return line
-}
-
-// reasonSuffix returns ": TEXT", or an empty string if there is no text.
-func reasonSuffix(text string) string {
-	if text == "" {
-		return ""
-	}
-	return ": " + text
-}
-
-// by(user) returns " by USER", or an empty string if the user is unknown.
-func by(who string) string {
-	if who == "" {
-		return ""
-	}
-	return " by " + who
+func with(res *warrenv1.ExplainResponse, history []*warrenv1.Happening) *warrenv1.ExplainResponse {
+	res.Happenings = history
+	return res
 }

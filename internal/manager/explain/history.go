@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/manager/condition"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/texts"
@@ -68,7 +69,7 @@ func (h *history) add(at *timestamppb.Timestamp, object warrenv1.EventObject, na
 // node.
 func (h *history) addOfTask(t *warrenv1.Task, to step, at *timestamppb.Timestamp, format string, args ...any) {
 	before := len(h.important)
-	h.add(at, warrenv1.EventObject_EVENT_OBJECT_TASK, h.taskName(t), "", format, args...)
+	h.add(at, warrenv1.EventObject_EVENT_OBJECT_TASK, h.TaskName(t), "", format, args...)
 	for i := range h.important[before:] {
 		h.important[before+i].position = h.positionOf(t.GetMeta().GetId(), to, at.AsTime())
 	}
@@ -135,7 +136,7 @@ func (h *history) joinEqual(all []entry) []entry {
 			joined = append(joined, e)
 		case e.Happening == equal[len(equal)-1].Happening:
 			e.Happening = proto.CloneOf(e.Happening)
-			e.Message += fmt.Sprintf(" (%d times since %s)", len(equal), h.at(equal[0].GetAt()))
+			e.Message += fmt.Sprintf(" (%d times since %s)", len(equal), h.Time(equal[0].GetAt()))
 			joined = append(joined, e)
 		}
 	}
@@ -180,7 +181,7 @@ func (s sources) serviceHistory(service *warrenv1.Service) []*warrenv1.Happening
 // service's template.
 func (s sources) taskHistory(t *warrenv1.Task) []*warrenv1.Happening {
 	h := s.history()
-	name := s.taskName(t)
+	name := s.TaskName(t)
 	created := t.GetMeta().GetCreatedAt().AsTime()
 	h.addEvents(func(e *warrenv1.Event) bool {
 		switch e.GetObject() {
@@ -232,7 +233,7 @@ func (s sources) nodeHistory(n *warrenv1.Node) []*warrenv1.Happening {
 	}
 	h.addNodeState(id)
 	if !h.seen[id+" created"] {
-		h.add(n.GetMeta().GetCreatedAt(), warrenv1.EventObject_EVENT_OBJECT_NODE, s.nodeName(id), "", "node %s joined the cluster", s.nodeName(id))
+		h.add(n.GetMeta().GetCreatedAt(), warrenv1.EventObject_EVENT_OBJECT_NODE, s.NodeName(id), "", "node %s joined the cluster", s.NodeName(id))
 	}
 	return h.list()
 }
@@ -265,7 +266,7 @@ func (h *history) addSpec(service *warrenv1.Service) {
 	}
 	h.add(r.GetStartedAt(), object, name, "", "service %s is rolled out from revision %d to %d", name, r.GetFrom(), r.GetTo())
 	if r.GetSince().AsTime().After(r.GetStartedAt().AsTime()) {
-		h.add(r.GetSince(), object, name, "", "its rollout to revision %d is %s%s", r.GetTo(), word(r.GetState().String(), "ROLLOUT_STATE_"), reasonSuffix(r.GetMessage()))
+		h.add(r.GetSince(), object, name, "", "its rollout to revision %d is %s%s", r.GetTo(), texts.Enum(r.GetState()), reasonSuffix(r.GetMessage()))
 	}
 }
 
@@ -289,16 +290,16 @@ func (h *history) hasRollout(id string, at time.Time) bool {
 // node, addIncidents also adds the reason.
 func (h *history) addIncidents(t *warrenv1.Task) {
 	const object = warrenv1.EventObject_EVENT_OBJECT_TASK
-	name, id, status := h.taskName(t), t.GetMeta().GetId(), t.GetStatus()
+	name, id, status := h.TaskName(t), t.GetMeta().GetId(), t.GetStatus()
 	for _, i := range status.GetIncidents() {
-		h.addOfTask(t, stepOf(i), i.GetAt(), "task %s %s on node %s%s", name, incidentWords(i.GetKind()), h.nodeName(t.GetNodeId()), reasonSuffix(oneLine(reason.OfIncident(i).GetText())))
+		h.addOfTask(t, stepOf(i), i.GetAt(), "task %s %s on node %s%s", name, incidentWords(i.GetKind()), h.NodeName(t.GetNodeId()), reasonSuffix(oneLine(reason.OfIncident(i).GetText())))
 	}
-	if exit := status.GetExit(); exit != nil && len(status.GetIncidents()) == 0 && isFailure(status.GetState()) && !h.seen[id+" "+word(status.GetState().String(), "TASK_STATE_")] {
-		h.addOfTask(t, step{status.GetAttempt(), stageExit}, cmp.Or(exit.GetAt(), status.GetSince()), "task %s ended on node %s%s%s", name, h.nodeName(t.GetNodeId()),
-			reasonSuffix(status.GetError()), reasonSuffix(lastLine(exit.GetLastOutput())))
+	if exit := status.GetExit(); exit != nil && len(status.GetIncidents()) == 0 && condition.EndedByItself(status.GetState()) && !h.seen[id+" "+texts.Enum(status.GetState())] {
+		h.addOfTask(t, step{status.GetAttempt(), stageExit}, cmp.Or(exit.GetAt(), status.GetSince()), "task %s ended on node %s%s%s", name, h.NodeName(t.GetNodeId()),
+			reasonSuffix(status.GetError()), reasonSuffix(oneLine(texts.LastLine(exit.GetLastOutput()))))
 	}
 	if lifecycle.Wanted(t) && slot.Unassigned(t) && status.GetMessage() != "" && !h.seen[id+" waiting"] {
-		h.add(status.GetSince(), object, name, "", "task %s waits: %s", name, status.GetMessage())
+		h.add(status.GetSince(), object, name, "", "task %s waits%s", name, reason.AfterWaits(status.GetMessage()))
 	}
 }
 
@@ -323,8 +324,12 @@ func incidentWords(kind warrenv1.IncidentKind) string {
 
 // oneLine joins the lines of a text.
 func oneLine(text string) string {
-	return bounded(strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }), " | "))
+	const maxBytes = 300
+	lines := strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' })
+	return texts.Shorten(strings.TrimSpace(strings.Join(lines, " | ")), maxBytes)
 }
+
+func reasonSuffix(text string) string { return texts.WithPrefix(": ", text) }
 
 // addNodeState adds an entry that says since when a node is not ready. It adds nothing if a
 // remembered event already says this.
@@ -334,7 +339,7 @@ func (h *history) addNodeState(id string) {
 		return
 	}
 	state := n.GetStatus().GetState()
-	if action := word(state.String(), "NODE_STATE_"); state != warrenv1.NodeState_NODE_STATE_READY && state != warrenv1.NodeState_NODE_STATE_UNSPECIFIED && !h.seen[id+" "+action] {
-		h.add(n.GetStatus().GetSince(), warrenv1.EventObject_EVENT_OBJECT_NODE, h.nodeName(id), "", "node %s is %s%s", h.nodeName(id), action, reasonSuffix(n.GetStatus().GetMessage()))
+	if action := texts.Enum(state); state != warrenv1.NodeState_NODE_STATE_READY && state != warrenv1.NodeState_NODE_STATE_UNSPECIFIED && !h.seen[id+" "+action] {
+		h.add(n.GetStatus().GetSince(), warrenv1.EventObject_EVENT_OBJECT_NODE, h.NodeName(id), "", "node %s is %s%s", h.NodeName(id), action, reasonSuffix(n.GetStatus().GetMessage()))
 	}
 }

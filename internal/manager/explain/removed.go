@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/cuemby/warren/internal/manager/condition"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -11,7 +12,7 @@ import (
 // Removed explains that a service was removed, and how to read its output, which nodes have kept. The
 // argument ref is the name or id that the user has given.
 func Removed(at state.Snapshot, service *warrenv1.KeptService, ref string, events []*warrenv1.Event, now time.Time) *warrenv1.ExplainResponse {
-	h := sources{at, events, now}.history()
+	h := sources{condition.New(at, now), events}.history()
 	id, name := service.GetServiceId(), service.GetServiceName()
 	h.addEvents(func(e *warrenv1.Event) bool { return e.GetServiceId() == id })
 	return &warrenv1.ExplainResponse{

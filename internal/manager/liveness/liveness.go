@@ -158,7 +158,7 @@ func decide(s state.Snapshot, nodeID string, now, leading time.Time) (*state.Tra
 			n.Status.Stopped = n.Status.State == warrenv1.NodeState_NODE_STATE_DISCONNECTED
 			n.Status.State = warrenv1.NodeState_NODE_STATE_DOWN
 			n.Status.Since = timestamppb.New(now)
-			n.Status.Message = fmt.Sprintf("not heard of for %s", silent)
+			n.Status.Message = fmt.Sprintf("it was marked as down after %s of silence", silent)
 		})
 		// The same transaction updates the node's tasks, so that they receive no new connections
 		// from now on.

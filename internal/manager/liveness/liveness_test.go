@@ -174,7 +174,7 @@ func TestTaskIsLostWhenItsNodeIsDown(t *testing.T) {
 	if a.GetDesired() != warrenv1.DesiredState_DESIRED_STATE_SHUTDOWN || b.GetDesired() != warrenv1.DesiredState_DESIRED_STATE_REMOVE {
 		t.Errorf("wanted %v and %v", a.GetDesired(), b.GetDesired())
 	}
-	if got, want := store.Snapshot().Node("n1").GetStatus().GetMessage(), "not heard of for 1m0s"; got != want {
+	if got, want := store.Snapshot().Node("n1").GetStatus().GetMessage(), "it was marked as down after 1m0s of silence"; got != want {
 		t.Errorf("the node says %q, want %q", got, want)
 	}
 }

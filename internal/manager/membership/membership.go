@@ -14,6 +14,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cuemby/warren/internal/manager/condition"
 	"github.com/cuemby/warren/internal/manager/leadership"
 	"github.com/cuemby/warren/internal/manager/raftnode"
 	"github.com/cuemby/warren/internal/manager/refusal"
@@ -96,6 +97,9 @@ func (m *Membership) Managers() ([]*warrenv1.Manager, error) {
 			Addr: cmp.Or(member.GetAddr(), server.Addr), Hostname: member.GetHostname(), Version: member.GetVersion(),
 			Reachable: server.ID == m.o.Self() || server.ID == leader || reachable[server.ID], CertificateExpiresAt: member.GetCertificateExpiresAt(),
 		})
+	}
+	for _, manager := range managers {
+		manager.Condition = condition.New(s, time.Now()).OfManager(manager)
 	}
 	return managers, nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/manager/condition"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
@@ -80,12 +81,13 @@ func (w *watcher) empty() bool { return len(w.next) == 0 && len(w.gone) == 0 && 
 // all replaces the whole overview.
 func (w *watcher) all(s state.Snapshot) {
 	w.sent, w.next, w.gone, w.reset = map[string]summary{}, nil, nil, true
+	judge := condition.New(s, time.Now())
 	w.name = s.Cluster().GetSpec().GetName()
 	for n := range s.Nodes() {
-		w.put(summarizeNode(n))
+		w.put(summarizeNode(judge, n))
 	}
 	for service := range s.Services() {
-		w.put(summarizeService(s, service))
+		w.put(summarizeService(judge, service))
 	}
 	for t := range s.Tasks() {
 		if !lifecycle.Ended(t.GetStatus().GetState()) {
@@ -96,7 +98,7 @@ func (w *watcher) all(s state.Snapshot) {
 
 // changes adds what has changed in the summaries.
 func (w *watcher) changes(batch state.Batch) {
-	s := batch.Snapshot
+	s, judge := batch.Snapshot, condition.New(batch.Snapshot, time.Now())
 	services, allServices := map[string]bool{}, false
 	seen := map[string]bool{}
 	for _, change := range batch.Changes {
@@ -110,7 +112,7 @@ func (w *watcher) changes(batch state.Batch) {
 			if node := s.Node(object.GetMeta().GetId()); node == nil {
 				allServices = w.drop(object.GetMeta().GetId()) || allServices
 			} else {
-				allServices = w.put(summarizeNode(node)) || allServices
+				allServices = w.put(summarizeNode(judge, node)) || allServices
 			}
 		case *warrenv1.Service:
 			services[object.GetMeta().GetId()] = true
@@ -139,7 +141,7 @@ func (w *watcher) changes(batch state.Batch) {
 		if service := s.Service(id); service == nil {
 			w.drop(id)
 		} else {
-			w.put(summarizeService(s, service))
+			w.put(summarizeService(judge, service))
 		}
 	}
 }

@@ -4,14 +4,16 @@ import (
 	"cmp"
 
 	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/manager/condition"
 	"github.com/cuemby/warren/internal/manager/progress"
+	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-func summarizeNode(n *warrenv1.Node) *warrenv1.NodeSummary {
+func summarizeNode(j condition.Judge, n *warrenv1.Node) *warrenv1.NodeSummary {
 	disk := uint32(0)
 	if total := n.GetFacts().GetDiskBytes(); total > 0 {
 		const percent = 100
@@ -21,12 +23,12 @@ func summarizeNode(n *warrenv1.Node) *warrenv1.NodeSummary {
 		Id: n.GetMeta().GetId(), Hostname: n.GetFacts().GetHostname(), State: n.GetStatus().GetState(), Since: n.GetStatus().GetSince(),
 		Availability: n.GetSpec().GetAvailability(), Manager: n.GetManager(), Addr: n.GetStatus().GetAddr(), AgentVersion: version.Display(n.GetFacts().GetAgentVersion()),
 		NanoCpus: n.GetFacts().GetResources().GetNanoCpus(), MemoryBytes: n.GetFacts().GetResources().GetMemoryBytes(),
-		DiskPercent: disk,
+		DiskPercent: disk, Condition: j.OfNode(n),
 	}
 }
 
-func summarizeService(s state.Snapshot, service *warrenv1.Service) *warrenv1.ServiceSummary {
-	spec := service.GetSpec()
+func summarizeService(j condition.Judge, service *warrenv1.Service) *warrenv1.ServiceSummary {
+	spec, p := service.GetSpec(), progress.Summary(j.Snapshot, service)
 	kind, job := warrenv1.ServiceKind_SERVICE_KIND_REPLICATED, warrenv1.JobState_JOB_STATE_UNSPECIFIED
 	switch {
 	case specs.IsJob(spec):
@@ -39,7 +41,7 @@ func summarizeService(s state.Snapshot, service *warrenv1.Service) *warrenv1.Ser
 	}
 	return &warrenv1.ServiceSummary{
 		Id: service.GetMeta().GetId(), Name: spec.GetName(), Stack: spec.GetLabels()[specs.StackLabel], Kind: kind,
-		Image: spec.GetTask().GetContainer().GetImage(), Progress: progress.Summary(s, service),
+		Image: spec.GetTask().GetContainer().GetImage(), Progress: p, Condition: j.OfService(service, p),
 		Rollout: service.GetRollout().GetState(), Revision: service.GetRevision(), Job: job,
 	}
 }
@@ -52,5 +54,6 @@ func summarizeTask(s state.Snapshot, t *warrenv1.Task) *warrenv1.TaskSummary {
 		State: status.GetState(), Since: status.GetSince(), Health: status.GetHealth().GetState(), Attempt: status.GetAttempt(), Revision: t.GetRevision(),
 		MemoryBytes: cmp.Or(template.GetReservations().GetMemoryBytes(), template.GetLimits().GetMemoryBytes()),
 		Message:     cmp.Or(status.GetMessage(), status.GetError()),
+		NodeDown:    slot.OnDownNode(s, t),
 	}
 }

@@ -108,7 +108,7 @@ func DrainWarnings(s state.Snapshot, node *warrenv1.Node) (warnings []string) {
 		}
 		warning := t.GetServiceName() + ": " + describeMissing(s, service, missing)
 		switch {
-		case len(DrainWaitsFor(s, service, t)) == 0:
+		case len(slot.DrainWaitsFor(s, service, t)) == 0:
 		case node.GetSpec().GetDrainDeadline() != nil:
 			warning += "; the task on " + node.GetFacts().GetHostname() + " is stopped at the deadline all the same"
 		default:
@@ -118,20 +118,4 @@ func DrainWarnings(s state.Snapshot, node *warrenv1.Node) (warnings []string) {
 	}
 	slices.Sort(warnings)
 	return warnings
-}
-
-// DrainWaitsFor returns the unavailable tasks because of which a drain does not stop the task t, or nil.
-func DrainWaitsFor(s state.Snapshot, service *warrenv1.Service, t *warrenv1.Task) []*warrenv1.Task {
-	p := policy.Of(service)
-	if !p.StopFirst || !lifecycle.Wanted(t) || !slot.Serving(t) {
-		return nil
-	}
-	missing := slices.DeleteFunc(slot.Unavailable(s, service), func(other *warrenv1.Task) bool {
-		in := slot.At(s, other.GetServiceId(), slot.KeyOf(other))
-		return other.GetSlot() == t.GetSlot() || in.LostWithoutRoom()
-	})
-	if len(missing) < p.MaxUnavailable {
-		return nil
-	}
-	return missing
 }

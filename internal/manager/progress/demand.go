@@ -1,6 +1,8 @@
 package progress
 
 import (
+	"slices"
+
 	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -63,4 +65,12 @@ func demandNow(s state.Snapshot, service *warrenv1.Service, slots []slot.Slot) d
 		}
 	}
 	return d
+}
+
+// WantedSlots returns those slots of a service that should have a task. A new slot is missing until
+// its first task exists.
+func WantedSlots(s state.Snapshot, service *warrenv1.Service) []slot.Slot {
+	slots := slot.Of(s, service.GetMeta().GetId())
+	wanted := demandOf(s, service, slots)
+	return slices.DeleteFunc(slots, func(in slot.Slot) bool { return !wanted.includes(&in) })
 }

@@ -3,6 +3,8 @@ package slot
 import (
 	"slices"
 
+	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/manager/rollout/policy"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -49,4 +51,26 @@ func (s *Slot) LostWithoutRoom() bool {
 func Silent(n *warrenv1.Node) bool {
 	is := n.GetStatus().GetState()
 	return is == warrenv1.NodeState_NODE_STATE_UNKNOWN || is == warrenv1.NodeState_NODE_STATE_DOWN
+}
+
+// DrainWaitsFor returns the unavailable tasks because of which a drain does not stop the task t, or nil.
+func DrainWaitsFor(s state.Snapshot, service *warrenv1.Service, t *warrenv1.Task) []*warrenv1.Task {
+	p := policy.Of(service)
+	if !p.StopFirst || !lifecycle.Wanted(t) || !Serving(t) {
+		return nil
+	}
+	missing := slices.DeleteFunc(Unavailable(s, service), func(other *warrenv1.Task) bool {
+		in := At(s, other.GetServiceId(), KeyOf(other))
+		return other.GetSlot() == t.GetSlot() || in.LostWithoutRoom()
+	})
+	if len(missing) < p.MaxUnavailable {
+		return nil
+	}
+	return missing
+}
+
+// OnDownNode reports whether the status of a task is outdated: it has not ended, but its node is down.
+func OnDownNode(s state.Snapshot, t *warrenv1.Task) bool {
+	return !lifecycle.Ended(t.GetStatus().GetState()) &&
+		s.Node(t.GetNodeId()).GetStatus().GetState() == warrenv1.NodeState_NODE_STATE_DOWN
 }

@@ -1186,6 +1186,7 @@ type Manager struct {
 	Reachable bool `protobuf:"varint,7,opt,name=reachable,proto3" json:"reachable,omitempty"`
 	// When the manager's certificate expires.
 	CertificateExpiresAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=certificate_expires_at,json=certificateExpiresAt,proto3" json:"certificate_expires_at,omitempty"`
+	Condition            *Condition             `protobuf:"bytes,9,opt,name=condition,proto3" json:"condition,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -1272,6 +1273,13 @@ func (x *Manager) GetReachable() bool {
 func (x *Manager) GetCertificateExpiresAt() *timestamppb.Timestamp {
 	if x != nil {
 		return x.CertificateExpiresAt
+	}
+	return nil
+}
+
+func (x *Manager) GetCondition() *Condition {
+	if x != nil {
+		return x.Condition
 	}
 	return nil
 }
@@ -1598,7 +1606,7 @@ var File_warren_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/cluster.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x15warren/v1/alert.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x15warren/v1/route.proto\"\x9a\x02\n" +
+	"\x17warren/v1/cluster.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x15warren/v1/alert.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x15warren/v1/route.proto\"\x9a\x02\n" +
 	"\aCluster\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12*\n" +
 	"\x04spec\x18\x02 \x01(\v2\x16.warren.v1.ClusterSpecR\x04spec\x12\x16\n" +
@@ -1706,7 +1714,7 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"caRotation\x12\x18\n" +
 	"\anotices\x18\n" +
 	" \x03(\tR\anotices\x12(\n" +
-	"\x10formats_wait_for\x18\v \x03(\tR\x0eformatsWaitFor\"\x81\x02\n" +
+	"\x10formats_wait_for\x18\v \x03(\tR\x0eformatsWaitFor\"\xb5\x02\n" +
 	"\aManager\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x16\n" +
@@ -1715,7 +1723,8 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\aversion\x18\x05 \x01(\tR\aversion\x12\x14\n" +
 	"\x05voter\x18\x06 \x01(\bR\x05voter\x12\x1c\n" +
 	"\treachable\x18\a \x01(\bR\treachable\x12P\n" +
-	"\x16certificate_expires_at\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x14certificateExpiresAt\"\xce\x01\n" +
+	"\x16certificate_expires_at\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x14certificateExpiresAt\x122\n" +
+	"\tcondition\x18\t \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\xce\x01\n" +
 	"\x14UpdateClusterRequest\x122\n" +
 	"\x04spec\x18\x01 \x01(\v2\x16.warren.v1.ClusterSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12-\n" +
@@ -1798,7 +1807,8 @@ var file_warren_v1_cluster_proto_goTypes = []any{
 	(*AcmeSettings)(nil),          // 27: warren.v1.AcmeSettings
 	(*AlertReceiver)(nil),         // 28: warren.v1.AlertReceiver
 	(*timestamppb.Timestamp)(nil), // 29: google.protobuf.Timestamp
-	(Role)(0),                     // 30: warren.v1.Role
+	(*Condition)(nil),             // 30: warren.v1.Condition
+	(Role)(0),                     // 31: warren.v1.Role
 }
 var file_warren_v1_cluster_proto_depIdxs = []int32{
 	23, // 0: warren.v1.Cluster.meta:type_name -> warren.v1.Meta
@@ -1825,25 +1835,26 @@ var file_warren_v1_cluster_proto_depIdxs = []int32{
 	1,  // 21: warren.v1.GetClusterResponse.cluster:type_name -> warren.v1.Cluster
 	13, // 22: warren.v1.GetClusterResponse.managers:type_name -> warren.v1.Manager
 	29, // 23: warren.v1.Manager.certificate_expires_at:type_name -> google.protobuf.Timestamp
-	3,  // 24: warren.v1.UpdateClusterRequest.spec:type_name -> warren.v1.ClusterSpec
-	1,  // 25: warren.v1.UpdateClusterResponse.cluster:type_name -> warren.v1.Cluster
-	8,  // 26: warren.v1.ClusterSpec.StackQuotasEntry.value:type_name -> warren.v1.StackQuota
-	30, // 27: warren.v1.DashboardSettings.RolesEntry.value:type_name -> warren.v1.Role
-	9,  // 28: warren.v1.ClusterService.InitCluster:input_type -> warren.v1.InitClusterRequest
-	11, // 29: warren.v1.ClusterService.GetCluster:input_type -> warren.v1.GetClusterRequest
-	14, // 30: warren.v1.ClusterService.UpdateCluster:input_type -> warren.v1.UpdateClusterRequest
-	18, // 31: warren.v1.ClusterService.BackupCluster:input_type -> warren.v1.BackupClusterRequest
-	16, // 32: warren.v1.ClusterService.GetVersion:input_type -> warren.v1.GetVersionRequest
-	10, // 33: warren.v1.ClusterService.InitCluster:output_type -> warren.v1.InitClusterResponse
-	12, // 34: warren.v1.ClusterService.GetCluster:output_type -> warren.v1.GetClusterResponse
-	15, // 35: warren.v1.ClusterService.UpdateCluster:output_type -> warren.v1.UpdateClusterResponse
-	19, // 36: warren.v1.ClusterService.BackupCluster:output_type -> warren.v1.BackupClusterResponse
-	17, // 37: warren.v1.ClusterService.GetVersion:output_type -> warren.v1.GetVersionResponse
-	33, // [33:38] is the sub-list for method output_type
-	28, // [28:33] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	30, // 24: warren.v1.Manager.condition:type_name -> warren.v1.Condition
+	3,  // 25: warren.v1.UpdateClusterRequest.spec:type_name -> warren.v1.ClusterSpec
+	1,  // 26: warren.v1.UpdateClusterResponse.cluster:type_name -> warren.v1.Cluster
+	8,  // 27: warren.v1.ClusterSpec.StackQuotasEntry.value:type_name -> warren.v1.StackQuota
+	31, // 28: warren.v1.DashboardSettings.RolesEntry.value:type_name -> warren.v1.Role
+	9,  // 29: warren.v1.ClusterService.InitCluster:input_type -> warren.v1.InitClusterRequest
+	11, // 30: warren.v1.ClusterService.GetCluster:input_type -> warren.v1.GetClusterRequest
+	14, // 31: warren.v1.ClusterService.UpdateCluster:input_type -> warren.v1.UpdateClusterRequest
+	18, // 32: warren.v1.ClusterService.BackupCluster:input_type -> warren.v1.BackupClusterRequest
+	16, // 33: warren.v1.ClusterService.GetVersion:input_type -> warren.v1.GetVersionRequest
+	10, // 34: warren.v1.ClusterService.InitCluster:output_type -> warren.v1.InitClusterResponse
+	12, // 35: warren.v1.ClusterService.GetCluster:output_type -> warren.v1.GetClusterResponse
+	15, // 36: warren.v1.ClusterService.UpdateCluster:output_type -> warren.v1.UpdateClusterResponse
+	19, // 37: warren.v1.ClusterService.BackupCluster:output_type -> warren.v1.BackupClusterResponse
+	17, // 38: warren.v1.ClusterService.GetVersion:output_type -> warren.v1.GetVersionResponse
+	34, // [34:39] is the sub-list for method output_type
+	29, // [29:34] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_cluster_proto_init() }
@@ -1853,6 +1864,7 @@ func file_warren_v1_cluster_proto_init() {
 	}
 	file_warren_v1_access_proto_init()
 	file_warren_v1_alert_proto_init()
+	file_warren_v1_condition_proto_init()
 	file_warren_v1_meta_proto_init()
 	file_warren_v1_network_proto_init()
 	file_warren_v1_route_proto_init()

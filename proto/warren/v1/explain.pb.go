@@ -200,7 +200,9 @@ type ExplainResponse struct {
 	// Why the two differ, with the most likely cause first. Empty if they do not differ.
 	Causes []*Cause `protobuf:"bytes,6,rep,name=causes,proto3" json:"causes,omitempty"`
 	// What happened, oldest first. At most 200 entries.
-	Happenings    []*Happening `protobuf:"bytes,7,rep,name=happenings,proto3" json:"happenings,omitempty"`
+	Happenings []*Happening `protobuf:"bytes,7,rep,name=happenings,proto3" json:"happenings,omitempty"`
+	// Unset for tasks and schedules.
+	Condition     *Condition `protobuf:"bytes,8,opt,name=condition,proto3" json:"condition,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -280,6 +282,13 @@ func (x *ExplainResponse) GetCauses() []*Cause {
 func (x *ExplainResponse) GetHappenings() []*Happening {
 	if x != nil {
 		return x.Happenings
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetCondition() *Condition {
+	if x != nil {
+		return x.Condition
 	}
 	return nil
 }
@@ -439,7 +448,7 @@ var File_warren_v1_explain_proto protoreflect.FileDescriptor
 
 const file_warren_v1_explain_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/explain.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x15warren/v1/event.proto\"h\n" +
+	"\x17warren/v1/explain.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/condition.proto\x1a\x15warren/v1/event.proto\"h\n" +
 	"\x0eExplainRequest\x128\n" +
 	"\x06object\x18\x01 \x01(\x0e2\x16.warren.v1.EventObjectB\b\xbaH\x05\x82\x01\x02\x10\x01R\x06object\x12\x1c\n" +
 	"\x03ref\x18\x02 \x01(\tB\n" +
@@ -450,7 +459,7 @@ const file_warren_v1_explain_proto_rawDesc = "" +
 	"\arequest\x18\x02 \x01(\fR\arequest\"V\n" +
 	"\x0eDryRunResponse\x12(\n" +
 	"\x06events\x18\x01 \x03(\v2\x10.warren.v1.EventR\x06events\x12\x1a\n" +
-	"\bresponse\x18\x02 \x01(\fR\bresponse\"\xf5\x01\n" +
+	"\bresponse\x18\x02 \x01(\fR\bresponse\"\xa9\x02\n" +
 	"\x0fExplainResponse\x12.\n" +
 	"\x06object\x18\x01 \x01(\x0e2\x16.warren.v1.EventObjectR\x06object\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -460,7 +469,8 @@ const file_warren_v1_explain_proto_rawDesc = "" +
 	"\x06causes\x18\x06 \x03(\v2\x10.warren.v1.CauseR\x06causes\x124\n" +
 	"\n" +
 	"happenings\x18\a \x03(\v2\x14.warren.v1.HappeningR\n" +
-	"happenings\"i\n" +
+	"happenings\x122\n" +
+	"\tcondition\x18\b \x01(\v2\x14.warren.v1.ConditionR\tcondition\"i\n" +
 	"\x05Cause\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\tR\amessage\x12\x16\n" +
 	"\x06remedy\x18\x02 \x01(\tR\x06remedy\x12\x18\n" +
@@ -501,25 +511,27 @@ var file_warren_v1_explain_proto_goTypes = []any{
 	(*Happening)(nil),             // 5: warren.v1.Happening
 	(EventObject)(0),              // 6: warren.v1.EventObject
 	(*Event)(nil),                 // 7: warren.v1.Event
-	(*timestamppb.Timestamp)(nil), // 8: google.protobuf.Timestamp
+	(*Condition)(nil),             // 8: warren.v1.Condition
+	(*timestamppb.Timestamp)(nil), // 9: google.protobuf.Timestamp
 }
 var file_warren_v1_explain_proto_depIdxs = []int32{
-	6, // 0: warren.v1.ExplainRequest.object:type_name -> warren.v1.EventObject
-	7, // 1: warren.v1.DryRunResponse.events:type_name -> warren.v1.Event
-	6, // 2: warren.v1.ExplainResponse.object:type_name -> warren.v1.EventObject
-	4, // 3: warren.v1.ExplainResponse.causes:type_name -> warren.v1.Cause
-	5, // 4: warren.v1.ExplainResponse.happenings:type_name -> warren.v1.Happening
-	8, // 5: warren.v1.Happening.at:type_name -> google.protobuf.Timestamp
-	6, // 6: warren.v1.Happening.object:type_name -> warren.v1.EventObject
-	0, // 7: warren.v1.ExplainService.Explain:input_type -> warren.v1.ExplainRequest
-	1, // 8: warren.v1.ExplainService.DryRun:input_type -> warren.v1.DryRunRequest
-	3, // 9: warren.v1.ExplainService.Explain:output_type -> warren.v1.ExplainResponse
-	2, // 10: warren.v1.ExplainService.DryRun:output_type -> warren.v1.DryRunResponse
-	9, // [9:11] is the sub-list for method output_type
-	7, // [7:9] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	6,  // 0: warren.v1.ExplainRequest.object:type_name -> warren.v1.EventObject
+	7,  // 1: warren.v1.DryRunResponse.events:type_name -> warren.v1.Event
+	6,  // 2: warren.v1.ExplainResponse.object:type_name -> warren.v1.EventObject
+	4,  // 3: warren.v1.ExplainResponse.causes:type_name -> warren.v1.Cause
+	5,  // 4: warren.v1.ExplainResponse.happenings:type_name -> warren.v1.Happening
+	8,  // 5: warren.v1.ExplainResponse.condition:type_name -> warren.v1.Condition
+	9,  // 6: warren.v1.Happening.at:type_name -> google.protobuf.Timestamp
+	6,  // 7: warren.v1.Happening.object:type_name -> warren.v1.EventObject
+	0,  // 8: warren.v1.ExplainService.Explain:input_type -> warren.v1.ExplainRequest
+	1,  // 9: warren.v1.ExplainService.DryRun:input_type -> warren.v1.DryRunRequest
+	3,  // 10: warren.v1.ExplainService.Explain:output_type -> warren.v1.ExplainResponse
+	2,  // 11: warren.v1.ExplainService.DryRun:output_type -> warren.v1.DryRunResponse
+	10, // [10:12] is the sub-list for method output_type
+	8,  // [8:10] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_explain_proto_init() }
@@ -528,6 +540,7 @@ func file_warren_v1_explain_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_condition_proto_init()
 	file_warren_v1_event_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

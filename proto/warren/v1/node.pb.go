@@ -1664,6 +1664,7 @@ type NodeEntry struct {
 	WireguardEndpoint string `protobuf:"bytes,4,opt,name=wireguard_endpoint,json=wireguardEndpoint,proto3" json:"wireguard_endpoint,omitempty"`
 	// Whether the node may receive the private keys of routes.
 	Ingress       IngressMark `protobuf:"varint,5,opt,name=ingress,proto3,enum=warren.v1.IngressMark" json:"ingress,omitempty"`
+	Condition     *Condition  `protobuf:"bytes,6,opt,name=condition,proto3" json:"condition,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1731,6 +1732,13 @@ func (x *NodeEntry) GetIngress() IngressMark {
 		return x.Ingress
 	}
 	return IngressMark_INGRESS_MARK_UNSPECIFIED
+}
+
+func (x *NodeEntry) GetCondition() *Condition {
+	if x != nil {
+		return x.Condition
+	}
+	return nil
 }
 
 type GetNodeRequest struct {
@@ -2136,7 +2144,7 @@ var File_warren_v1_node_proto protoreflect.FileDescriptor
 
 const file_warren_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x14warren/v1/node.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x15warren/v1/route.proto\x1a\x16warren/v1/secret.proto\"\xbd\x02\n" +
+	"\x14warren/v1/node.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x15warren/v1/route.proto\x1a\x16warren/v1/secret.proto\"\xbd\x02\n" +
 	"\x04Node\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12'\n" +
 	"\x04spec\x18\x02 \x01(\v2\x13.warren.v1.NodeSpecR\x04spec\x12-\n" +
@@ -2260,13 +2268,14 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"page_token\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\tpageToken\"g\n" +
 	"\x11ListNodesResponse\x12*\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x14.warren.v1.NodeEntryR\x05nodes\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xd9\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x8d\x02\n" +
 	"\tNodeEntry\x12#\n" +
 	"\x04node\x18\x01 \x01(\v2\x0f.warren.v1.NodeR\x04node\x12\x14\n" +
 	"\x05tasks\x18\x02 \x01(\rR\x05tasks\x120\n" +
 	"\breserved\x18\x03 \x01(\v2\x14.warren.v1.ResourcesR\breserved\x12-\n" +
 	"\x12wireguard_endpoint\x18\x04 \x01(\tR\x11wireguardEndpoint\x120\n" +
-	"\aingress\x18\x05 \x01(\x0e2\x16.warren.v1.IngressMarkR\aingress\".\n" +
+	"\aingress\x18\x05 \x01(\x0e2\x16.warren.v1.IngressMarkR\aingress\x122\n" +
+	"\tcondition\x18\x06 \x01(\v2\x14.warren.v1.ConditionR\tcondition\".\n" +
 	"\x0eGetNodeRequest\x12\x1c\n" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"=\n" +
@@ -2393,8 +2402,9 @@ var file_warren_v1_node_proto_goTypes = []any{
 	(*OverlayStatus)(nil),            // 35: warren.v1.OverlayStatus
 	(*CertificateState)(nil),         // 36: warren.v1.CertificateState
 	(SecretKind)(0),                  // 37: warren.v1.SecretKind
-	(*OverlayPeer)(nil),              // 38: warren.v1.OverlayPeer
-	(*durationpb.Duration)(nil),      // 39: google.protobuf.Duration
+	(*Condition)(nil),                // 38: warren.v1.Condition
+	(*OverlayPeer)(nil),              // 39: warren.v1.OverlayPeer
+	(*durationpb.Duration)(nil),      // 40: google.protobuf.Duration
 }
 var file_warren_v1_node_proto_depIdxs = []int32{
 	32, // 0: warren.v1.Node.meta:type_name -> warren.v1.Meta
@@ -2426,31 +2436,32 @@ var file_warren_v1_node_proto_depIdxs = []int32{
 	4,  // 26: warren.v1.NodeEntry.node:type_name -> warren.v1.Node
 	12, // 27: warren.v1.NodeEntry.reserved:type_name -> warren.v1.Resources
 	3,  // 28: warren.v1.NodeEntry.ingress:type_name -> warren.v1.IngressMark
-	20, // 29: warren.v1.GetNodeResponse.entry:type_name -> warren.v1.NodeEntry
-	38, // 30: warren.v1.GetNodePeersResponse.peers:type_name -> warren.v1.OverlayPeer
-	5,  // 31: warren.v1.UpdateNodeRequest.spec:type_name -> warren.v1.NodeSpec
-	39, // 32: warren.v1.UpdateNodeRequest.drain_within:type_name -> google.protobuf.Duration
-	4,  // 33: warren.v1.UpdateNodeResponse.node:type_name -> warren.v1.Node
-	4,  // 34: warren.v1.DeleteNodeResponse.node:type_name -> warren.v1.Node
-	18, // 35: warren.v1.NodeService.ListNodes:input_type -> warren.v1.ListNodesRequest
-	21, // 36: warren.v1.NodeService.GetNode:input_type -> warren.v1.GetNodeRequest
-	23, // 37: warren.v1.NodeService.GetNodePeers:input_type -> warren.v1.GetNodePeersRequest
-	25, // 38: warren.v1.NodeService.UpdateNode:input_type -> warren.v1.UpdateNodeRequest
-	13, // 39: warren.v1.NodeService.MarkIngressNodes:input_type -> warren.v1.MarkIngressNodesRequest
-	15, // 40: warren.v1.NodeService.RevokeNodes:input_type -> warren.v1.RevokeNodesRequest
-	27, // 41: warren.v1.NodeService.DeleteNode:input_type -> warren.v1.DeleteNodeRequest
-	19, // 42: warren.v1.NodeService.ListNodes:output_type -> warren.v1.ListNodesResponse
-	22, // 43: warren.v1.NodeService.GetNode:output_type -> warren.v1.GetNodeResponse
-	24, // 44: warren.v1.NodeService.GetNodePeers:output_type -> warren.v1.GetNodePeersResponse
-	26, // 45: warren.v1.NodeService.UpdateNode:output_type -> warren.v1.UpdateNodeResponse
-	14, // 46: warren.v1.NodeService.MarkIngressNodes:output_type -> warren.v1.MarkIngressNodesResponse
-	16, // 47: warren.v1.NodeService.RevokeNodes:output_type -> warren.v1.RevokeNodesResponse
-	28, // 48: warren.v1.NodeService.DeleteNode:output_type -> warren.v1.DeleteNodeResponse
-	42, // [42:49] is the sub-list for method output_type
-	35, // [35:42] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	38, // 29: warren.v1.NodeEntry.condition:type_name -> warren.v1.Condition
+	20, // 30: warren.v1.GetNodeResponse.entry:type_name -> warren.v1.NodeEntry
+	39, // 31: warren.v1.GetNodePeersResponse.peers:type_name -> warren.v1.OverlayPeer
+	5,  // 32: warren.v1.UpdateNodeRequest.spec:type_name -> warren.v1.NodeSpec
+	40, // 33: warren.v1.UpdateNodeRequest.drain_within:type_name -> google.protobuf.Duration
+	4,  // 34: warren.v1.UpdateNodeResponse.node:type_name -> warren.v1.Node
+	4,  // 35: warren.v1.DeleteNodeResponse.node:type_name -> warren.v1.Node
+	18, // 36: warren.v1.NodeService.ListNodes:input_type -> warren.v1.ListNodesRequest
+	21, // 37: warren.v1.NodeService.GetNode:input_type -> warren.v1.GetNodeRequest
+	23, // 38: warren.v1.NodeService.GetNodePeers:input_type -> warren.v1.GetNodePeersRequest
+	25, // 39: warren.v1.NodeService.UpdateNode:input_type -> warren.v1.UpdateNodeRequest
+	13, // 40: warren.v1.NodeService.MarkIngressNodes:input_type -> warren.v1.MarkIngressNodesRequest
+	15, // 41: warren.v1.NodeService.RevokeNodes:input_type -> warren.v1.RevokeNodesRequest
+	27, // 42: warren.v1.NodeService.DeleteNode:input_type -> warren.v1.DeleteNodeRequest
+	19, // 43: warren.v1.NodeService.ListNodes:output_type -> warren.v1.ListNodesResponse
+	22, // 44: warren.v1.NodeService.GetNode:output_type -> warren.v1.GetNodeResponse
+	24, // 45: warren.v1.NodeService.GetNodePeers:output_type -> warren.v1.GetNodePeersResponse
+	26, // 46: warren.v1.NodeService.UpdateNode:output_type -> warren.v1.UpdateNodeResponse
+	14, // 47: warren.v1.NodeService.MarkIngressNodes:output_type -> warren.v1.MarkIngressNodesResponse
+	16, // 48: warren.v1.NodeService.RevokeNodes:output_type -> warren.v1.RevokeNodesResponse
+	28, // 49: warren.v1.NodeService.DeleteNode:output_type -> warren.v1.DeleteNodeResponse
+	43, // [43:50] is the sub-list for method output_type
+	36, // [36:43] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_node_proto_init() }
@@ -2459,6 +2470,7 @@ func file_warren_v1_node_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_condition_proto_init()
 	file_warren_v1_meta_proto_init()
 	file_warren_v1_network_proto_init()
 	file_warren_v1_route_proto_init()

@@ -243,7 +243,8 @@ type NodeSummary struct {
 	// What tasks may use, in bytes.
 	MemoryBytes int64 `protobuf:"varint,10,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	// How much of the file system with the images is in use.
-	DiskPercent   uint32 `protobuf:"varint,11,opt,name=disk_percent,json=diskPercent,proto3" json:"disk_percent,omitempty"`
+	DiskPercent   uint32     `protobuf:"varint,11,opt,name=disk_percent,json=diskPercent,proto3" json:"disk_percent,omitempty"`
+	Condition     *Condition `protobuf:"bytes,12,opt,name=condition,proto3" json:"condition,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -355,6 +356,13 @@ func (x *NodeSummary) GetDiskPercent() uint32 {
 	return 0
 }
 
+func (x *NodeSummary) GetCondition() *Condition {
+	if x != nil {
+		return x.Condition
+	}
+	return nil
+}
+
 type ServiceSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -370,7 +378,8 @@ type ServiceSummary struct {
 	Rollout  RolloutState `protobuf:"varint,7,opt,name=rollout,proto3,enum=warren.v1.RolloutState" json:"rollout,omitempty"`
 	Revision uint64       `protobuf:"varint,8,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The state of a job's current run. Unset for other services.
-	Job           JobState `protobuf:"varint,9,opt,name=job,proto3,enum=warren.v1.JobState" json:"job,omitempty"`
+	Job           JobState   `protobuf:"varint,9,opt,name=job,proto3,enum=warren.v1.JobState" json:"job,omitempty"`
+	Condition     *Condition `protobuf:"bytes,10,opt,name=condition,proto3" json:"condition,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -468,6 +477,13 @@ func (x *ServiceSummary) GetJob() JobState {
 	return JobState_JOB_STATE_UNSPECIFIED
 }
 
+func (x *ServiceSummary) GetCondition() *Condition {
+	if x != nil {
+		return x.Condition
+	}
+	return nil
+}
+
 type TaskSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -485,7 +501,9 @@ type TaskSummary struct {
 	// The memory that the task reserves, or else its limit, in bytes. 0 if it has neither.
 	MemoryBytes int64 `protobuf:"varint,10,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	// Why the task waits, or its last error, as text.
-	Message       string `protobuf:"bytes,11,opt,name=message,proto3" json:"message,omitempty"`
+	Message string `protobuf:"bytes,11,opt,name=message,proto3" json:"message,omitempty"`
+	// The task has not ended as far as the managers know, but its node is down. So its status is outdated.
+	NodeDown      bool `protobuf:"varint,12,opt,name=node_down,json=nodeDown,proto3" json:"node_down,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -597,11 +615,18 @@ func (x *TaskSummary) GetMessage() string {
 	return ""
 }
 
+func (x *TaskSummary) GetNodeDown() bool {
+	if x != nil {
+		return x.NodeDown
+	}
+	return false
+}
+
 var File_warren_v1_overview_proto protoreflect.FileDescriptor
 
 const file_warren_v1_overview_proto_rawDesc = "" +
 	"\n" +
-	"\x18warren/v1/overview.proto\x12\twarren.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x16warren/v1/health.proto\x1a\x13warren/v1/job.proto\x1a\x14warren/v1/node.proto\x1a\x17warren/v1/service.proto\x1a\x14warren/v1/task.proto\"\x16\n" +
+	"\x18warren/v1/overview.proto\x12\twarren.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/condition.proto\x1a\x16warren/v1/health.proto\x1a\x13warren/v1/job.proto\x1a\x14warren/v1/node.proto\x1a\x17warren/v1/service.proto\x1a\x14warren/v1/task.proto\"\x16\n" +
 	"\x14WatchOverviewRequest\"\xdb\x02\n" +
 	"\x15WatchOverviewResponse\x12\x14\n" +
 	"\x05reset\x18\x01 \x01(\bR\x05reset\x12\x12\n" +
@@ -612,7 +637,7 @@ const file_warren_v1_overview_proto_rawDesc = "" +
 	"\x05tasks\x18\x06 \x03(\v2\x16.warren.v1.TaskSummaryR\x05tasks\x12\x18\n" +
 	"\aremoved\x18\a \x03(\tR\aremoved\x12#\n" +
 	"\x04role\x18\b \x01(\x0e2\x0f.warren.v1.RoleR\x04role\x12\x18\n" +
-	"\acluster\x18\t \x01(\tR\acluster\"\x8e\x03\n" +
+	"\acluster\x18\t \x01(\tR\acluster\"\xc2\x03\n" +
 	"\vNodeSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bhostname\x18\x02 \x01(\tR\bhostname\x12*\n" +
@@ -625,7 +650,8 @@ const file_warren_v1_overview_proto_rawDesc = "" +
 	"\tnano_cpus\x18\t \x01(\x03R\bnanoCpus\x12!\n" +
 	"\fmemory_bytes\x18\n" +
 	" \x01(\x03R\vmemoryBytes\x12!\n" +
-	"\fdisk_percent\x18\v \x01(\rR\vdiskPercent\"\xba\x02\n" +
+	"\fdisk_percent\x18\v \x01(\rR\vdiskPercent\x122\n" +
+	"\tcondition\x18\f \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\xee\x02\n" +
 	"\x0eServiceSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -635,7 +661,9 @@ const file_warren_v1_overview_proto_rawDesc = "" +
 	"\bprogress\x18\x06 \x01(\v2\x1a.warren.v1.ServiceProgressR\bprogress\x121\n" +
 	"\arollout\x18\a \x01(\x0e2\x17.warren.v1.RolloutStateR\arollout\x12\x1a\n" +
 	"\brevision\x18\b \x01(\x04R\brevision\x12%\n" +
-	"\x03job\x18\t \x01(\x0e2\x13.warren.v1.JobStateR\x03job\"\xea\x02\n" +
+	"\x03job\x18\t \x01(\x0e2\x13.warren.v1.JobStateR\x03job\x122\n" +
+	"\tcondition\x18\n" +
+	" \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\x87\x03\n" +
 	"\vTaskSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -649,7 +677,8 @@ const file_warren_v1_overview_proto_rawDesc = "" +
 	"\brevision\x18\t \x01(\x04R\brevision\x12!\n" +
 	"\fmemory_bytes\x18\n" +
 	" \x01(\x03R\vmemoryBytes\x12\x18\n" +
-	"\amessage\x18\v \x01(\tR\amessage*w\n" +
+	"\amessage\x18\v \x01(\tR\amessage\x12\x1b\n" +
+	"\tnode_down\x18\f \x01(\bR\bnodeDown*w\n" +
 	"\vServiceKind\x12\x1c\n" +
 	"\x18SERVICE_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17SERVICE_KIND_REPLICATED\x10\x01\x12\x17\n" +
@@ -684,11 +713,12 @@ var file_warren_v1_overview_proto_goTypes = []any{
 	(Role)(0),                     // 7: warren.v1.Role
 	(NodeState)(0),                // 8: warren.v1.NodeState
 	(NodeAvailability)(0),         // 9: warren.v1.NodeAvailability
-	(*ServiceProgress)(nil),       // 10: warren.v1.ServiceProgress
-	(RolloutState)(0),             // 11: warren.v1.RolloutState
-	(JobState)(0),                 // 12: warren.v1.JobState
-	(TaskState)(0),                // 13: warren.v1.TaskState
-	(HealthState)(0),              // 14: warren.v1.HealthState
+	(*Condition)(nil),             // 10: warren.v1.Condition
+	(*ServiceProgress)(nil),       // 11: warren.v1.ServiceProgress
+	(RolloutState)(0),             // 12: warren.v1.RolloutState
+	(JobState)(0),                 // 13: warren.v1.JobState
+	(TaskState)(0),                // 14: warren.v1.TaskState
+	(HealthState)(0),              // 15: warren.v1.HealthState
 }
 var file_warren_v1_overview_proto_depIdxs = []int32{
 	6,  // 0: warren.v1.WatchOverviewResponse.now:type_name -> google.protobuf.Timestamp
@@ -699,20 +729,22 @@ var file_warren_v1_overview_proto_depIdxs = []int32{
 	8,  // 5: warren.v1.NodeSummary.state:type_name -> warren.v1.NodeState
 	6,  // 6: warren.v1.NodeSummary.since:type_name -> google.protobuf.Timestamp
 	9,  // 7: warren.v1.NodeSummary.availability:type_name -> warren.v1.NodeAvailability
-	0,  // 8: warren.v1.ServiceSummary.kind:type_name -> warren.v1.ServiceKind
-	10, // 9: warren.v1.ServiceSummary.progress:type_name -> warren.v1.ServiceProgress
-	11, // 10: warren.v1.ServiceSummary.rollout:type_name -> warren.v1.RolloutState
-	12, // 11: warren.v1.ServiceSummary.job:type_name -> warren.v1.JobState
-	13, // 12: warren.v1.TaskSummary.state:type_name -> warren.v1.TaskState
-	6,  // 13: warren.v1.TaskSummary.since:type_name -> google.protobuf.Timestamp
-	14, // 14: warren.v1.TaskSummary.health:type_name -> warren.v1.HealthState
-	1,  // 15: warren.v1.OverviewService.WatchOverview:input_type -> warren.v1.WatchOverviewRequest
-	2,  // 16: warren.v1.OverviewService.WatchOverview:output_type -> warren.v1.WatchOverviewResponse
-	16, // [16:17] is the sub-list for method output_type
-	15, // [15:16] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	10, // 8: warren.v1.NodeSummary.condition:type_name -> warren.v1.Condition
+	0,  // 9: warren.v1.ServiceSummary.kind:type_name -> warren.v1.ServiceKind
+	11, // 10: warren.v1.ServiceSummary.progress:type_name -> warren.v1.ServiceProgress
+	12, // 11: warren.v1.ServiceSummary.rollout:type_name -> warren.v1.RolloutState
+	13, // 12: warren.v1.ServiceSummary.job:type_name -> warren.v1.JobState
+	10, // 13: warren.v1.ServiceSummary.condition:type_name -> warren.v1.Condition
+	14, // 14: warren.v1.TaskSummary.state:type_name -> warren.v1.TaskState
+	6,  // 15: warren.v1.TaskSummary.since:type_name -> google.protobuf.Timestamp
+	15, // 16: warren.v1.TaskSummary.health:type_name -> warren.v1.HealthState
+	1,  // 17: warren.v1.OverviewService.WatchOverview:input_type -> warren.v1.WatchOverviewRequest
+	2,  // 18: warren.v1.OverviewService.WatchOverview:output_type -> warren.v1.WatchOverviewResponse
+	18, // [18:19] is the sub-list for method output_type
+	17, // [17:18] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_overview_proto_init() }
@@ -721,6 +753,7 @@ func file_warren_v1_overview_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_condition_proto_init()
 	file_warren_v1_health_proto_init()
 	file_warren_v1_job_proto_init()
 	file_warren_v1_node_proto_init()

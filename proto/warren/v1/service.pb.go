@@ -3196,7 +3196,8 @@ type ServiceEntry struct {
 	Service  *Service               `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Progress *ServiceProgress       `protobuf:"bytes,2,opt,name=progress,proto3" json:"progress,omitempty"`
 	// The IPv6 address that belongs to ServiceEndpoint.vip. Empty if the cluster has no IPv6 range.
-	Ipv6Address   string `protobuf:"bytes,3,opt,name=ipv6_address,json=ipv6Address,proto3" json:"ipv6_address,omitempty"`
+	Ipv6Address   string     `protobuf:"bytes,3,opt,name=ipv6_address,json=ipv6Address,proto3" json:"ipv6_address,omitempty"`
+	Condition     *Condition `protobuf:"bytes,4,opt,name=condition,proto3" json:"condition,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3250,6 +3251,13 @@ func (x *ServiceEntry) GetIpv6Address() string {
 		return x.Ipv6Address
 	}
 	return ""
+}
+
+func (x *ServiceEntry) GetCondition() *Condition {
+	if x != nil {
+		return x.Condition
+	}
+	return nil
 }
 
 type CreateServiceRequest struct {
@@ -4916,7 +4924,9 @@ type WatchServiceResponse struct {
 	Service  *Service               `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Progress *ServiceProgress       `protobuf:"bytes,2,opt,name=progress,proto3" json:"progress,omitempty"`
 	// The service was deleted. This is the last message.
-	Removed       bool `protobuf:"varint,3,opt,name=removed,proto3" json:"removed,omitempty"`
+	Removed bool `protobuf:"varint,3,opt,name=removed,proto3" json:"removed,omitempty"`
+	// Set if the service has converged.
+	Condition     *Condition `protobuf:"bytes,4,opt,name=condition,proto3" json:"condition,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4972,11 +4982,18 @@ func (x *WatchServiceResponse) GetRemoved() bool {
 	return false
 }
 
+func (x *WatchServiceResponse) GetCondition() *Condition {
+	if x != nil {
+		return x.Condition
+	}
+	return nil
+}
+
 var File_warren_v1_service_proto protoreflect.FileDescriptor
 
 const file_warren_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/service.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1awarren/v1/comparison.proto\x1a\x19warren/v1/container.proto\x1a\x1awarren/v1/dependency.proto\x1a\x13warren/v1/job.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x14warren/v1/task.proto\"\xe1\a\n" +
+	"\x17warren/v1/service.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1awarren/v1/comparison.proto\x1a\x19warren/v1/condition.proto\x1a\x19warren/v1/container.proto\x1a\x1awarren/v1/dependency.proto\x1a\x13warren/v1/job.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x14warren/v1/task.proto\"\xe1\a\n" +
 	"\aService\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12*\n" +
 	"\x04spec\x18\x02 \x01(\v2\x16.warren.v1.ServiceSpecR\x04spec\x12\x1a\n" +
@@ -5210,11 +5227,12 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\acurrent\x18\x06 \x01(\bR\acurrent\x12\x18\n" +
 	"\amessage\x18\a \x01(\tR\amessage\x12\x12\n" +
 	"\x04held\x18\b \x01(\bR\x04held\x12\x1a\n" +
-	"\bprepared\x18\t \x01(\bR\bprepared\"\x97\x01\n" +
+	"\bprepared\x18\t \x01(\bR\bprepared\"\xcb\x01\n" +
 	"\fServiceEntry\x12,\n" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\x126\n" +
 	"\bprogress\x18\x02 \x01(\v2\x1a.warren.v1.ServiceProgressR\bprogress\x12!\n" +
-	"\fipv6_address\x18\x03 \x01(\tR\vipv6Address\"J\n" +
+	"\fipv6_address\x18\x03 \x01(\tR\vipv6Address\x122\n" +
+	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\"J\n" +
 	"\x14CreateServiceRequest\x122\n" +
 	"\x04spec\x18\x01 \x01(\v2\x16.warren.v1.ServiceSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\"a\n" +
 	"\x15CreateServiceResponse\x12,\n" +
@@ -5319,11 +5337,12 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\"3\n" +
 	"\x13WatchServiceRequest\x12\x1c\n" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
-	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"\x96\x01\n" +
+	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"\xca\x01\n" +
 	"\x14WatchServiceResponse\x12,\n" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\x126\n" +
 	"\bprogress\x18\x02 \x01(\v2\x1a.warren.v1.ServiceProgressR\bprogress\x12\x18\n" +
-	"\aremoved\x18\x03 \x01(\bR\aremoved*\xe6\x04\n" +
+	"\aremoved\x18\x03 \x01(\bR\aremoved\x122\n" +
+	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition*\xe6\x04\n" +
 	"\x12UpdateObstacleCode\x12$\n" +
 	" UPDATE_OBSTACLE_CODE_UNSPECIFIED\x10\x00\x12(\n" +
 	"$UPDATE_OBSTACLE_CODE_REGISTRY_FAILED\x10\x01\x12\x1f\n" +
@@ -5520,6 +5539,7 @@ var file_warren_v1_service_proto_goTypes = []any{
 	(RequestCheck)(0),                // 86: warren.v1.RequestCheck
 	(*StepProgress)(nil),             // 87: warren.v1.StepProgress
 	(TaskState)(0),                   // 88: warren.v1.TaskState
+	(*Condition)(nil),                // 89: warren.v1.Condition
 }
 var file_warren_v1_service_proto_depIdxs = []int32{
 	71,  // 0: warren.v1.Service.meta:type_name -> warren.v1.Meta
@@ -5606,65 +5626,67 @@ var file_warren_v1_service_proto_depIdxs = []int32{
 	88,  // 81: warren.v1.SlotProgress.state:type_name -> warren.v1.TaskState
 	9,   // 82: warren.v1.ServiceEntry.service:type_name -> warren.v1.Service
 	33,  // 83: warren.v1.ServiceEntry.progress:type_name -> warren.v1.ServiceProgress
-	21,  // 84: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	9,   // 85: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
-	35,  // 86: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
-	35,  // 87: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
-	21,  // 88: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	18,  // 89: warren.v1.UpdateServiceRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	9,   // 90: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
-	44,  // 91: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
-	45,  // 92: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
-	8,   // 93: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
-	9,   // 94: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
-	50,  // 95: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
-	31,  // 96: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
-	9,   // 97: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
-	18,  // 98: warren.v1.ResumeRolloutRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	9,   // 99: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
-	9,   // 100: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
-	9,   // 101: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
-	9,   // 102: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
-	9,   // 103: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
-	9,   // 104: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
-	9,   // 105: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
-	9,   // 106: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
-	33,  // 107: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
-	36,  // 108: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
-	38,  // 109: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
-	40,  // 110: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
-	42,  // 111: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
-	63,  // 112: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
-	65,  // 113: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
-	46,  // 114: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
-	48,  // 115: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
-	51,  // 116: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
-	53,  // 117: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
-	55,  // 118: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
-	57,  // 119: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
-	59,  // 120: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
-	61,  // 121: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
-	67,  // 122: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
-	37,  // 123: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
-	39,  // 124: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
-	41,  // 125: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
-	43,  // 126: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
-	64,  // 127: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
-	66,  // 128: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
-	47,  // 129: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
-	49,  // 130: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
-	52,  // 131: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
-	54,  // 132: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
-	56,  // 133: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
-	58,  // 134: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
-	60,  // 135: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
-	62,  // 136: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
-	68,  // 137: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
-	123, // [123:138] is the sub-list for method output_type
-	108, // [108:123] is the sub-list for method input_type
-	108, // [108:108] is the sub-list for extension type_name
-	108, // [108:108] is the sub-list for extension extendee
-	0,   // [0:108] is the sub-list for field type_name
+	89,  // 84: warren.v1.ServiceEntry.condition:type_name -> warren.v1.Condition
+	21,  // 85: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	9,   // 86: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
+	35,  // 87: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
+	35,  // 88: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
+	21,  // 89: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	18,  // 90: warren.v1.UpdateServiceRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	9,   // 91: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
+	44,  // 92: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
+	45,  // 93: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
+	8,   // 94: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
+	9,   // 95: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
+	50,  // 96: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
+	31,  // 97: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
+	9,   // 98: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
+	18,  // 99: warren.v1.ResumeRolloutRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	9,   // 100: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
+	9,   // 101: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
+	9,   // 102: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 103: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
+	9,   // 104: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
+	9,   // 105: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 106: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 107: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
+	33,  // 108: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
+	89,  // 109: warren.v1.WatchServiceResponse.condition:type_name -> warren.v1.Condition
+	36,  // 110: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
+	38,  // 111: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
+	40,  // 112: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
+	42,  // 113: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
+	63,  // 114: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
+	65,  // 115: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
+	46,  // 116: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
+	48,  // 117: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
+	51,  // 118: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
+	53,  // 119: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
+	55,  // 120: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
+	57,  // 121: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
+	59,  // 122: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
+	61,  // 123: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
+	67,  // 124: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
+	37,  // 125: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
+	39,  // 126: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
+	41,  // 127: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
+	43,  // 128: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
+	64,  // 129: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
+	66,  // 130: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
+	47,  // 131: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
+	49,  // 132: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
+	52,  // 133: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
+	54,  // 134: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
+	56,  // 135: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
+	58,  // 136: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
+	60,  // 137: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
+	62,  // 138: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
+	68,  // 139: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
+	125, // [125:140] is the sub-list for method output_type
+	110, // [110:125] is the sub-list for method input_type
+	110, // [110:110] is the sub-list for extension type_name
+	110, // [110:110] is the sub-list for extension extendee
+	0,   // [0:110] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_service_proto_init() }
@@ -5674,6 +5696,7 @@ func file_warren_v1_service_proto_init() {
 	}
 	file_warren_v1_access_proto_init()
 	file_warren_v1_comparison_proto_init()
+	file_warren_v1_condition_proto_init()
 	file_warren_v1_container_proto_init()
 	file_warren_v1_dependency_proto_init()
 	file_warren_v1_job_proto_init()

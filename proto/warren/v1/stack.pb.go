@@ -583,6 +583,7 @@ type StackEntry struct {
 	Quota *StackQuota `protobuf:"bytes,5,opt,name=quota,proto3" json:"quota,omitempty"`
 	// What all services and schedules of the stack may use together. Set if the stack has a quota.
 	Used          *StackQuota `protobuf:"bytes,6,opt,name=used,proto3" json:"used,omitempty"`
+	Condition     *Condition  `protobuf:"bytes,7,opt,name=condition,proto3" json:"condition,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -655,6 +656,13 @@ func (x *StackEntry) GetQuota() *StackQuota {
 func (x *StackEntry) GetUsed() *StackQuota {
 	if x != nil {
 		return x.Used
+	}
+	return nil
+}
+
+func (x *StackEntry) GetCondition() *Condition {
+	if x != nil {
+		return x.Condition
 	}
 	return nil
 }
@@ -1743,7 +1751,7 @@ var File_warren_v1_stack_proto protoreflect.FileDescriptor
 
 const file_warren_v1_stack_proto_rawDesc = "" +
 	"\n" +
-	"\x15warren/v1/stack.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/cluster.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x16warren/v1/volume.proto\"\x8b\x01\n" +
+	"\x15warren/v1/stack.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/cluster.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x16warren/v1/volume.proto\"\x8b\x01\n" +
 	"\x05Stack\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x16\n" +
 	"\x06deploy\x18\x02 \x01(\x04R\x06deploy\x12\x1a\n" +
@@ -1783,7 +1791,7 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\"Z\n" +
 	"\vStackSecret\x121\n" +
 	"\x04spec\x18\x01 \x01(\v2\x15.warren.v1.SecretSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"\x84\x02\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"\xb8\x02\n" +
 	"\n" +
 	"StackEntry\x12&\n" +
 	"\x05stack\x18\x01 \x01(\v2\x10.warren.v1.StackR\x05stack\x123\n" +
@@ -1791,7 +1799,8 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\rservice_count\x18\x03 \x01(\rR\fserviceCount\x12\x1c\n" +
 	"\tconverged\x18\x04 \x01(\rR\tconverged\x12+\n" +
 	"\x05quota\x18\x05 \x01(\v2\x15.warren.v1.StackQuotaR\x05quota\x12)\n" +
-	"\x04used\x18\x06 \x01(\v2\x15.warren.v1.StackQuotaR\x04used\"\x86\x02\n" +
+	"\x04used\x18\x06 \x01(\v2\x15.warren.v1.StackQuotaR\x04used\x122\n" +
+	"\tcondition\x18\a \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\x86\x02\n" +
 	"\vStackChange\x12.\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1a.warren.v1.StackObjectKindR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12.\n" +
@@ -1955,8 +1964,9 @@ var file_warren_v1_stack_proto_goTypes = []any{
 	(*SecretSpec)(nil),               // 35: warren.v1.SecretSpec
 	(*ServiceEntry)(nil),             // 36: warren.v1.ServiceEntry
 	(*StackQuota)(nil),               // 37: warren.v1.StackQuota
-	(*RolloutOverrides)(nil),         // 38: warren.v1.RolloutOverrides
-	(SecretKind)(0),                  // 39: warren.v1.SecretKind
+	(*Condition)(nil),                // 38: warren.v1.Condition
+	(*RolloutOverrides)(nil),         // 39: warren.v1.RolloutOverrides
+	(SecretKind)(0),                  // 40: warren.v1.SecretKind
 }
 var file_warren_v1_stack_proto_depIdxs = []int32{
 	29, // 0: warren.v1.Stack.meta:type_name -> warren.v1.Meta
@@ -1977,46 +1987,47 @@ var file_warren_v1_stack_proto_depIdxs = []int32{
 	36, // 15: warren.v1.StackEntry.services:type_name -> warren.v1.ServiceEntry
 	37, // 16: warren.v1.StackEntry.quota:type_name -> warren.v1.StackQuota
 	37, // 17: warren.v1.StackEntry.used:type_name -> warren.v1.StackQuota
-	0,  // 18: warren.v1.StackChange.kind:type_name -> warren.v1.StackObjectKind
-	1,  // 19: warren.v1.StackChange.action:type_name -> warren.v1.StackAction
-	31, // 20: warren.v1.StackChange.before:type_name -> warren.v1.ServiceSpec
-	31, // 21: warren.v1.StackChange.after:type_name -> warren.v1.ServiceSpec
-	5,  // 22: warren.v1.DeployStackRequest.spec:type_name -> warren.v1.StackSpec
-	10, // 23: warren.v1.DeployStackRequest.value_digests:type_name -> warren.v1.ValueDigest
-	28, // 24: warren.v1.DeployStackRequest.versions:type_name -> warren.v1.DeployStackRequest.VersionsEntry
-	38, // 25: warren.v1.DeployStackRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	2,  // 26: warren.v1.DeployStackResponse.stack:type_name -> warren.v1.Stack
-	8,  // 27: warren.v1.DeployStackResponse.changes:type_name -> warren.v1.StackChange
-	39, // 28: warren.v1.UploadStackValueRequest.kind:type_name -> warren.v1.SecretKind
-	2,  // 29: warren.v1.RollBackStackResponse.stack:type_name -> warren.v1.Stack
-	8,  // 30: warren.v1.RollBackStackResponse.changes:type_name -> warren.v1.StackChange
-	2,  // 31: warren.v1.DeleteStackResponse.stack:type_name -> warren.v1.Stack
-	7,  // 32: warren.v1.ListStacksResponse.stacks:type_name -> warren.v1.StackEntry
-	7,  // 33: warren.v1.GetStackResponse.entry:type_name -> warren.v1.StackEntry
-	3,  // 34: warren.v1.GetStackResponse.deploy:type_name -> warren.v1.StackDeploy
-	3,  // 35: warren.v1.ListStackDeploysResponse.deploys:type_name -> warren.v1.StackDeploy
-	36, // 36: warren.v1.WatchStackResponse.services:type_name -> warren.v1.ServiceEntry
-	9,  // 37: warren.v1.StackService.DeployStack:input_type -> warren.v1.DeployStackRequest
-	12, // 38: warren.v1.StackService.UploadStackValue:input_type -> warren.v1.UploadStackValueRequest
-	14, // 39: warren.v1.StackService.RollBackStack:input_type -> warren.v1.RollBackStackRequest
-	16, // 40: warren.v1.StackService.DeleteStack:input_type -> warren.v1.DeleteStackRequest
-	18, // 41: warren.v1.StackService.ListStacks:input_type -> warren.v1.ListStacksRequest
-	20, // 42: warren.v1.StackService.GetStack:input_type -> warren.v1.GetStackRequest
-	22, // 43: warren.v1.StackService.ListStackDeploys:input_type -> warren.v1.ListStackDeploysRequest
-	24, // 44: warren.v1.StackService.WatchStack:input_type -> warren.v1.WatchStackRequest
-	11, // 45: warren.v1.StackService.DeployStack:output_type -> warren.v1.DeployStackResponse
-	13, // 46: warren.v1.StackService.UploadStackValue:output_type -> warren.v1.UploadStackValueResponse
-	15, // 47: warren.v1.StackService.RollBackStack:output_type -> warren.v1.RollBackStackResponse
-	17, // 48: warren.v1.StackService.DeleteStack:output_type -> warren.v1.DeleteStackResponse
-	19, // 49: warren.v1.StackService.ListStacks:output_type -> warren.v1.ListStacksResponse
-	21, // 50: warren.v1.StackService.GetStack:output_type -> warren.v1.GetStackResponse
-	23, // 51: warren.v1.StackService.ListStackDeploys:output_type -> warren.v1.ListStackDeploysResponse
-	25, // 52: warren.v1.StackService.WatchStack:output_type -> warren.v1.WatchStackResponse
-	45, // [45:53] is the sub-list for method output_type
-	37, // [37:45] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	38, // 18: warren.v1.StackEntry.condition:type_name -> warren.v1.Condition
+	0,  // 19: warren.v1.StackChange.kind:type_name -> warren.v1.StackObjectKind
+	1,  // 20: warren.v1.StackChange.action:type_name -> warren.v1.StackAction
+	31, // 21: warren.v1.StackChange.before:type_name -> warren.v1.ServiceSpec
+	31, // 22: warren.v1.StackChange.after:type_name -> warren.v1.ServiceSpec
+	5,  // 23: warren.v1.DeployStackRequest.spec:type_name -> warren.v1.StackSpec
+	10, // 24: warren.v1.DeployStackRequest.value_digests:type_name -> warren.v1.ValueDigest
+	28, // 25: warren.v1.DeployStackRequest.versions:type_name -> warren.v1.DeployStackRequest.VersionsEntry
+	39, // 26: warren.v1.DeployStackRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	2,  // 27: warren.v1.DeployStackResponse.stack:type_name -> warren.v1.Stack
+	8,  // 28: warren.v1.DeployStackResponse.changes:type_name -> warren.v1.StackChange
+	40, // 29: warren.v1.UploadStackValueRequest.kind:type_name -> warren.v1.SecretKind
+	2,  // 30: warren.v1.RollBackStackResponse.stack:type_name -> warren.v1.Stack
+	8,  // 31: warren.v1.RollBackStackResponse.changes:type_name -> warren.v1.StackChange
+	2,  // 32: warren.v1.DeleteStackResponse.stack:type_name -> warren.v1.Stack
+	7,  // 33: warren.v1.ListStacksResponse.stacks:type_name -> warren.v1.StackEntry
+	7,  // 34: warren.v1.GetStackResponse.entry:type_name -> warren.v1.StackEntry
+	3,  // 35: warren.v1.GetStackResponse.deploy:type_name -> warren.v1.StackDeploy
+	3,  // 36: warren.v1.ListStackDeploysResponse.deploys:type_name -> warren.v1.StackDeploy
+	36, // 37: warren.v1.WatchStackResponse.services:type_name -> warren.v1.ServiceEntry
+	9,  // 38: warren.v1.StackService.DeployStack:input_type -> warren.v1.DeployStackRequest
+	12, // 39: warren.v1.StackService.UploadStackValue:input_type -> warren.v1.UploadStackValueRequest
+	14, // 40: warren.v1.StackService.RollBackStack:input_type -> warren.v1.RollBackStackRequest
+	16, // 41: warren.v1.StackService.DeleteStack:input_type -> warren.v1.DeleteStackRequest
+	18, // 42: warren.v1.StackService.ListStacks:input_type -> warren.v1.ListStacksRequest
+	20, // 43: warren.v1.StackService.GetStack:input_type -> warren.v1.GetStackRequest
+	22, // 44: warren.v1.StackService.ListStackDeploys:input_type -> warren.v1.ListStackDeploysRequest
+	24, // 45: warren.v1.StackService.WatchStack:input_type -> warren.v1.WatchStackRequest
+	11, // 46: warren.v1.StackService.DeployStack:output_type -> warren.v1.DeployStackResponse
+	13, // 47: warren.v1.StackService.UploadStackValue:output_type -> warren.v1.UploadStackValueResponse
+	15, // 48: warren.v1.StackService.RollBackStack:output_type -> warren.v1.RollBackStackResponse
+	17, // 49: warren.v1.StackService.DeleteStack:output_type -> warren.v1.DeleteStackResponse
+	19, // 50: warren.v1.StackService.ListStacks:output_type -> warren.v1.ListStacksResponse
+	21, // 51: warren.v1.StackService.GetStack:output_type -> warren.v1.GetStackResponse
+	23, // 52: warren.v1.StackService.ListStackDeploys:output_type -> warren.v1.ListStackDeploysResponse
+	25, // 53: warren.v1.StackService.WatchStack:output_type -> warren.v1.WatchStackResponse
+	46, // [46:54] is the sub-list for method output_type
+	38, // [38:46] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_stack_proto_init() }
@@ -2026,6 +2037,7 @@ func file_warren_v1_stack_proto_init() {
 	}
 	file_warren_v1_access_proto_init()
 	file_warren_v1_cluster_proto_init()
+	file_warren_v1_condition_proto_init()
 	file_warren_v1_meta_proto_init()
 	file_warren_v1_network_proto_init()
 	file_warren_v1_schedule_proto_init()

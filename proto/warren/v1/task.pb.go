@@ -1013,8 +1013,10 @@ type TaskEntry struct {
 	Ipv6Address string `protobuf:"bytes,4,opt,name=ipv6_address,json=ipv6Address,proto3" json:"ipv6_address,omitempty"`
 	// The address in NodeSpec.ipv6_range that the task uses for connections to the outside.
 	PublicIpv6Address string `protobuf:"bytes,5,opt,name=public_ipv6_address,json=publicIpv6Address,proto3" json:"public_ipv6_address,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The task has not ended as far as the managers know, but its node is down. So its status is outdated.
+	NodeDown      bool `protobuf:"varint,6,opt,name=node_down,json=nodeDown,proto3" json:"node_down,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TaskEntry) Reset() {
@@ -1080,6 +1082,13 @@ func (x *TaskEntry) GetPublicIpv6Address() string {
 		return x.PublicIpv6Address
 	}
 	return ""
+}
+
+func (x *TaskEntry) GetNodeDown() bool {
+	if x != nil {
+		return x.NodeDown
+	}
+	return false
 }
 
 type GetTaskRequest struct {
@@ -1264,13 +1273,14 @@ const file_warren_v1_task_proto_rawDesc = "" +
 	"page_token\x18\x05 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\tpageToken\"g\n" +
 	"\x11ListTasksResponse\x12*\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x14.warren.v1.TaskEntryR\x05tasks\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xbe\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xdb\x01\n" +
 	"\tTaskEntry\x12#\n" +
 	"\x04task\x18\x01 \x01(\v2\x0f.warren.v1.TaskR\x04task\x12#\n" +
 	"\rnode_hostname\x18\x02 \x01(\tR\fnodeHostname\x12\x14\n" +
 	"\x05image\x18\x03 \x01(\tR\x05image\x12!\n" +
 	"\fipv6_address\x18\x04 \x01(\tR\vipv6Address\x12.\n" +
-	"\x13public_ipv6_address\x18\x05 \x01(\tR\x11publicIpv6Address\".\n" +
+	"\x13public_ipv6_address\x18\x05 \x01(\tR\x11publicIpv6Address\x12\x1b\n" +
+	"\tnode_down\x18\x06 \x01(\bR\bnodeDown\".\n" +
 	"\x0eGetTaskRequest\x12\x1c\n" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"f\n" +

@@ -532,7 +532,8 @@ type VolumeEntry struct {
 	Volume *Volume                `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
 	Copies []*VolumeCopyEntry     `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`
 	// The names of the services that use the volume.
-	Services      []string `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"`
+	Services      []string   `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"`
+	Condition     *Condition `protobuf:"bytes,4,opt,name=condition,proto3" json:"condition,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -584,6 +585,13 @@ func (x *VolumeEntry) GetCopies() []*VolumeCopyEntry {
 func (x *VolumeEntry) GetServices() []string {
 	if x != nil {
 		return x.Services
+	}
+	return nil
+}
+
+func (x *VolumeEntry) GetCondition() *Condition {
+	if x != nil {
+		return x.Condition
 	}
 	return nil
 }
@@ -1771,7 +1779,7 @@ var File_warren_v1_volume_proto protoreflect.FileDescriptor
 
 const file_warren_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x16warren/v1/volume.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\"X\n" +
+	"\x16warren/v1/volume.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/meta.proto\"X\n" +
 	"\x06Volume\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12)\n" +
 	"\x04spec\x18\x02 \x01(\v2\x15.warren.v1.VolumeSpecR\x04spec\"\xf1\x02\n" +
@@ -1808,11 +1816,12 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\n" +
 	"VolumeHold\x128\n" +
 	"\toperation\x18\x01 \x01(\x0e2\x1a.warren.v1.VolumeOperationR\toperation\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"\x88\x01\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\xbc\x01\n" +
 	"\vVolumeEntry\x12)\n" +
 	"\x06volume\x18\x01 \x01(\v2\x11.warren.v1.VolumeR\x06volume\x122\n" +
 	"\x06copies\x18\x02 \x03(\v2\x1a.warren.v1.VolumeCopyEntryR\x06copies\x12\x1a\n" +
-	"\bservices\x18\x03 \x03(\tR\bservices\"\xc5\x01\n" +
+	"\bservices\x18\x03 \x03(\tR\bservices\x122\n" +
+	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\xc5\x01\n" +
 	"\x0fVolumeCopyEntry\x12)\n" +
 	"\x04copy\x18\x01 \x01(\v2\x15.warren.v1.VolumeCopyR\x04copy\x12\x1a\n" +
 	"\bhostname\x18\x02 \x01(\tR\bhostname\x12\x1c\n" +
@@ -1996,8 +2005,9 @@ var file_warren_v1_volume_proto_goTypes = []any{
 	nil,                           // 29: warren.v1.VolumeSpec.LabelsEntry
 	nil,                           // 30: warren.v1.PruneVolumesRequest.LabelsEntry
 	(*Meta)(nil),                  // 31: warren.v1.Meta
-	(*durationpb.Duration)(nil),   // 32: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 33: google.protobuf.Timestamp
+	(*Condition)(nil),             // 32: warren.v1.Condition
+	(*durationpb.Duration)(nil),   // 33: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 34: google.protobuf.Timestamp
 }
 var file_warren_v1_volume_proto_depIdxs = []int32{
 	31, // 0: warren.v1.Volume.meta:type_name -> warren.v1.Meta
@@ -2010,44 +2020,45 @@ var file_warren_v1_volume_proto_depIdxs = []int32{
 	0,  // 7: warren.v1.VolumeHold.operation:type_name -> warren.v1.VolumeOperation
 	3,  // 8: warren.v1.VolumeEntry.volume:type_name -> warren.v1.Volume
 	8,  // 9: warren.v1.VolumeEntry.copies:type_name -> warren.v1.VolumeCopyEntry
-	5,  // 10: warren.v1.VolumeCopyEntry.copy:type_name -> warren.v1.VolumeCopy
-	4,  // 11: warren.v1.CreateVolumeRequest.spec:type_name -> warren.v1.VolumeSpec
-	3,  // 12: warren.v1.CreateVolumeResponse.volume:type_name -> warren.v1.Volume
-	7,  // 13: warren.v1.ListVolumesResponse.volumes:type_name -> warren.v1.VolumeEntry
-	7,  // 14: warren.v1.ListVolumesResponse.unknown:type_name -> warren.v1.VolumeEntry
-	3,  // 15: warren.v1.AdoptVolumeResponse.volume:type_name -> warren.v1.Volume
-	7,  // 16: warren.v1.GetVolumeResponse.entry:type_name -> warren.v1.VolumeEntry
-	3,  // 17: warren.v1.DeleteVolumeResponse.volume:type_name -> warren.v1.Volume
-	30, // 18: warren.v1.PruneVolumesRequest.labels:type_name -> warren.v1.PruneVolumesRequest.LabelsEntry
-	7,  // 19: warren.v1.PruneVolumesResponse.volumes:type_name -> warren.v1.VolumeEntry
-	1,  // 20: warren.v1.BackUpVolumeResponse.consistency:type_name -> warren.v1.BackupConsistency
-	24, // 21: warren.v1.RestoreVolumeRequest.start:type_name -> warren.v1.RestoreVolumeStart
-	2,  // 22: warren.v1.MoveVolumeResponse.phase:type_name -> warren.v1.MovePhase
-	32, // 23: warren.v1.MoveVolumeResponse.downtime:type_name -> google.protobuf.Duration
-	33, // 24: warren.v1.MoveVolumeResponse.stopped_at:type_name -> google.protobuf.Timestamp
-	9,  // 25: warren.v1.VolumeService.CreateVolume:input_type -> warren.v1.CreateVolumeRequest
-	11, // 26: warren.v1.VolumeService.ListVolumes:input_type -> warren.v1.ListVolumesRequest
-	15, // 27: warren.v1.VolumeService.GetVolume:input_type -> warren.v1.GetVolumeRequest
-	13, // 28: warren.v1.VolumeService.AdoptVolume:input_type -> warren.v1.AdoptVolumeRequest
-	17, // 29: warren.v1.VolumeService.DeleteVolume:input_type -> warren.v1.DeleteVolumeRequest
-	19, // 30: warren.v1.VolumeService.PruneVolumes:input_type -> warren.v1.PruneVolumesRequest
-	21, // 31: warren.v1.VolumeService.BackUpVolume:input_type -> warren.v1.BackUpVolumeRequest
-	23, // 32: warren.v1.VolumeService.RestoreVolume:input_type -> warren.v1.RestoreVolumeRequest
-	26, // 33: warren.v1.VolumeService.MoveVolume:input_type -> warren.v1.MoveVolumeRequest
-	10, // 34: warren.v1.VolumeService.CreateVolume:output_type -> warren.v1.CreateVolumeResponse
-	12, // 35: warren.v1.VolumeService.ListVolumes:output_type -> warren.v1.ListVolumesResponse
-	16, // 36: warren.v1.VolumeService.GetVolume:output_type -> warren.v1.GetVolumeResponse
-	14, // 37: warren.v1.VolumeService.AdoptVolume:output_type -> warren.v1.AdoptVolumeResponse
-	18, // 38: warren.v1.VolumeService.DeleteVolume:output_type -> warren.v1.DeleteVolumeResponse
-	20, // 39: warren.v1.VolumeService.PruneVolumes:output_type -> warren.v1.PruneVolumesResponse
-	22, // 40: warren.v1.VolumeService.BackUpVolume:output_type -> warren.v1.BackUpVolumeResponse
-	25, // 41: warren.v1.VolumeService.RestoreVolume:output_type -> warren.v1.RestoreVolumeResponse
-	27, // 42: warren.v1.VolumeService.MoveVolume:output_type -> warren.v1.MoveVolumeResponse
-	34, // [34:43] is the sub-list for method output_type
-	25, // [25:34] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	32, // 10: warren.v1.VolumeEntry.condition:type_name -> warren.v1.Condition
+	5,  // 11: warren.v1.VolumeCopyEntry.copy:type_name -> warren.v1.VolumeCopy
+	4,  // 12: warren.v1.CreateVolumeRequest.spec:type_name -> warren.v1.VolumeSpec
+	3,  // 13: warren.v1.CreateVolumeResponse.volume:type_name -> warren.v1.Volume
+	7,  // 14: warren.v1.ListVolumesResponse.volumes:type_name -> warren.v1.VolumeEntry
+	7,  // 15: warren.v1.ListVolumesResponse.unknown:type_name -> warren.v1.VolumeEntry
+	3,  // 16: warren.v1.AdoptVolumeResponse.volume:type_name -> warren.v1.Volume
+	7,  // 17: warren.v1.GetVolumeResponse.entry:type_name -> warren.v1.VolumeEntry
+	3,  // 18: warren.v1.DeleteVolumeResponse.volume:type_name -> warren.v1.Volume
+	30, // 19: warren.v1.PruneVolumesRequest.labels:type_name -> warren.v1.PruneVolumesRequest.LabelsEntry
+	7,  // 20: warren.v1.PruneVolumesResponse.volumes:type_name -> warren.v1.VolumeEntry
+	1,  // 21: warren.v1.BackUpVolumeResponse.consistency:type_name -> warren.v1.BackupConsistency
+	24, // 22: warren.v1.RestoreVolumeRequest.start:type_name -> warren.v1.RestoreVolumeStart
+	2,  // 23: warren.v1.MoveVolumeResponse.phase:type_name -> warren.v1.MovePhase
+	33, // 24: warren.v1.MoveVolumeResponse.downtime:type_name -> google.protobuf.Duration
+	34, // 25: warren.v1.MoveVolumeResponse.stopped_at:type_name -> google.protobuf.Timestamp
+	9,  // 26: warren.v1.VolumeService.CreateVolume:input_type -> warren.v1.CreateVolumeRequest
+	11, // 27: warren.v1.VolumeService.ListVolumes:input_type -> warren.v1.ListVolumesRequest
+	15, // 28: warren.v1.VolumeService.GetVolume:input_type -> warren.v1.GetVolumeRequest
+	13, // 29: warren.v1.VolumeService.AdoptVolume:input_type -> warren.v1.AdoptVolumeRequest
+	17, // 30: warren.v1.VolumeService.DeleteVolume:input_type -> warren.v1.DeleteVolumeRequest
+	19, // 31: warren.v1.VolumeService.PruneVolumes:input_type -> warren.v1.PruneVolumesRequest
+	21, // 32: warren.v1.VolumeService.BackUpVolume:input_type -> warren.v1.BackUpVolumeRequest
+	23, // 33: warren.v1.VolumeService.RestoreVolume:input_type -> warren.v1.RestoreVolumeRequest
+	26, // 34: warren.v1.VolumeService.MoveVolume:input_type -> warren.v1.MoveVolumeRequest
+	10, // 35: warren.v1.VolumeService.CreateVolume:output_type -> warren.v1.CreateVolumeResponse
+	12, // 36: warren.v1.VolumeService.ListVolumes:output_type -> warren.v1.ListVolumesResponse
+	16, // 37: warren.v1.VolumeService.GetVolume:output_type -> warren.v1.GetVolumeResponse
+	14, // 38: warren.v1.VolumeService.AdoptVolume:output_type -> warren.v1.AdoptVolumeResponse
+	18, // 39: warren.v1.VolumeService.DeleteVolume:output_type -> warren.v1.DeleteVolumeResponse
+	20, // 40: warren.v1.VolumeService.PruneVolumes:output_type -> warren.v1.PruneVolumesResponse
+	22, // 41: warren.v1.VolumeService.BackUpVolume:output_type -> warren.v1.BackUpVolumeResponse
+	25, // 42: warren.v1.VolumeService.RestoreVolume:output_type -> warren.v1.RestoreVolumeResponse
+	27, // 43: warren.v1.VolumeService.MoveVolume:output_type -> warren.v1.MoveVolumeResponse
+	35, // [35:44] is the sub-list for method output_type
+	26, // [26:35] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_volume_proto_init() }
@@ -2056,6 +2067,7 @@ func file_warren_v1_volume_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_condition_proto_init()
 	file_warren_v1_meta_proto_init()
 	file_warren_v1_volume_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/authority"
+	"github.com/cuemby/warren/internal/manager/condition"
 	"github.com/cuemby/warren/internal/manager/netconfig"
 	"github.com/cuemby/warren/internal/manager/planning"
 	"github.com/cuemby/warren/internal/manager/refusal"
@@ -76,16 +77,18 @@ func nodePlace(n *warrenv1.Node) requests.Cursor {
 // caches the resources of each revision, because many tasks have the same revision.
 type nodeView struct {
 	snapshot state.Snapshot
+	judge    condition.Judge
 	reserved map[requests.Revision]*warrenv1.Resources
 }
 
 func newNodeView(s state.Snapshot) *nodeView {
-	return &nodeView{snapshot: s, reserved: map[requests.Revision]*warrenv1.Resources{}}
+	return &nodeView{snapshot: s, judge: condition.New(s, time.Now()), reserved: map[requests.Revision]*warrenv1.Resources{}}
 }
 
 func (v *nodeView) entry(n *warrenv1.Node) *warrenv1.NodeEntry {
 	e := &warrenv1.NodeEntry{
 		Node: n, Reserved: &warrenv1.Resources{}, WireguardEndpoint: netconfig.WireGuardEndpoint(n), Ingress: ingressMark(v.snapshot, n),
+		Condition: v.judge.OfNode(n),
 	}
 	for t := range v.snapshot.TasksByNode(n.GetMeta().GetId()) {
 		if lifecycle.Ended(t.GetStatus().GetState()) {

@@ -13,7 +13,7 @@ import (
 	"github.com/cuemby/warren/internal/id"
 	"github.com/cuemby/warren/internal/manager/admission"
 	"github.com/cuemby/warren/internal/manager/authority"
-	"github.com/cuemby/warren/internal/manager/netconfig"
+	"github.com/cuemby/warren/internal/manager/condition"
 	"github.com/cuemby/warren/internal/manager/planning"
 	"github.com/cuemby/warren/internal/manager/progress"
 	"github.com/cuemby/warren/internal/manager/refusal"
@@ -79,7 +79,7 @@ func (h *Handler) ListServices(_ context.Context, req *warrenv1.ListServicesRequ
 		return nil, err
 	}
 	s, size := h.Store.Snapshot(), requests.PageSize(req.GetPageSize())
-	res := &warrenv1.ListServicesResponse{}
+	res, judge := &warrenv1.ListServicesResponse{}, condition.New(s, time.Now())
 	last := ""
 	if after != nil {
 		last = after[0]
@@ -92,7 +92,7 @@ func (h *Handler) ListServices(_ context.Context, req *warrenv1.ListServicesRequ
 			res.NextPageToken = requests.Cursor{res.Services[size-1].GetService().GetSpec().GetName()}.Token()
 			break
 		}
-		res.Services = append(res.Services, &warrenv1.ServiceEntry{Service: service, Progress: progress.Summary(s, service), Ipv6Address: netconfig.ServiceIPv6(s.Cluster(), service)})
+		res.Services = append(res.Services, requests.ServiceEntry(judge, service, progress.Summary(s, service)))
 	}
 	return res, nil
 }
@@ -105,7 +105,7 @@ func (h *Handler) GetService(_ context.Context, req *warrenv1.GetServiceRequest)
 		return nil, err
 	}
 	return &warrenv1.GetServiceResponse{
-		Entry: &warrenv1.ServiceEntry{Service: service, Progress: progress.Of(s, service), Ipv6Address: netconfig.ServiceIPv6(s.Cluster(), service)},
+		Entry: requests.ServiceEntry(condition.New(s, time.Now()), service, progress.Of(s, service)),
 	}, nil
 }
 
@@ -380,7 +380,11 @@ func observe(s state.Snapshot, last *warrenv1.Service) *warrenv1.WatchServiceRes
 	if service == nil {
 		return &warrenv1.WatchServiceResponse{Service: last, Progress: &warrenv1.ServiceProgress{Converged: true}, Removed: true}
 	}
-	return &warrenv1.WatchServiceResponse{Service: service, Progress: progress.Of(s, service)}
+	res := &warrenv1.WatchServiceResponse{Service: service, Progress: progress.Of(s, service)}
+	if res.GetProgress().GetConverged() {
+		res.Condition = condition.New(s, time.Now()).OfService(service, res.GetProgress())
+	}
+	return res
 }
 
 // affects reports whether one of the changes can affect the progress of a service. A change of any

@@ -5,11 +5,12 @@ import (
 	"context"
 	"iter"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/manager/authority"
-	"github.com/cuemby/warren/internal/manager/netconfig"
+	"github.com/cuemby/warren/internal/manager/condition"
 	"github.com/cuemby/warren/internal/manager/progress"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/relay"
@@ -92,7 +93,7 @@ func (h *Handler) ListStacks(_ context.Context, req *warrenv1.ListStacksRequest)
 			entries[name].Converged++
 		}
 	}
-	res := &warrenv1.ListStacksResponse{}
+	res, judge := &warrenv1.ListStacksResponse{}, condition.New(s, time.Now())
 	for stack := range s.Stacks() {
 		name := stack.GetMeta().GetId()
 		if after != nil && name <= after[0] {
@@ -103,7 +104,7 @@ func (h *Handler) ListStacks(_ context.Context, req *warrenv1.ListStacksRequest)
 			break
 		}
 		entry := cmp.Or(entries[name], &warrenv1.StackEntry{})
-		entry.Stack = stack
+		entry.Stack, entry.Condition = stack, judge.OfStack(stack)
 		requests.AddQuota(s, entry)
 		res.Stacks = append(res.Stacks, entry)
 	}
@@ -117,7 +118,8 @@ func (h *Handler) GetStack(_ context.Context, req *warrenv1.GetStackRequest) (*w
 	if err != nil {
 		return nil, err
 	}
-	entry := &warrenv1.StackEntry{Stack: stack, Services: stackProgress(s, req.GetName())}
+	judge := condition.New(s, time.Now())
+	entry := &warrenv1.StackEntry{Stack: stack, Services: stackProgress(judge, req.GetName()), Condition: judge.OfStack(stack)}
 	entry.ServiceCount = uint32(len(entry.GetServices()))
 	for _, e := range entry.GetServices() {
 		if !e.GetService().GetRemoving() && (e.GetProgress().GetConverged() || progress.Completed(s, e.GetService())) {
@@ -130,11 +132,11 @@ func (h *Handler) GetStack(_ context.Context, req *warrenv1.GetStackRequest) (*w
 
 // stackProgress returns the services of a stack with their progress, ordered by name. It leaves out
 // past runs of schedules.
-func stackProgress(s state.Snapshot, stack string) []*warrenv1.ServiceEntry {
+func stackProgress(j condition.Judge, stack string) []*warrenv1.ServiceEntry {
 	var entries []*warrenv1.ServiceEntry
-	for service := range stackServices(s, stack) {
+	for service := range stackServices(j.Snapshot, stack) {
 		if !requests.IsPastRun(service) {
-			entries = append(entries, &warrenv1.ServiceEntry{Service: service, Progress: progress.Of(s, service), Ipv6Address: netconfig.ServiceIPv6(s.Cluster(), service)})
+			entries = append(entries, requests.ServiceEntry(j, service, progress.Of(j.Snapshot, service)))
 		}
 	}
 	return entries
@@ -198,7 +200,7 @@ func isEmpty(m *warrenv1.WatchStackResponse) bool {
 func observeStack(s state.Snapshot, stack string, sent map[string]*warrenv1.ServiceEntry) *warrenv1.WatchStackResponse {
 	res := &warrenv1.WatchStackResponse{Ended: s.Stack(stack) == nil}
 	exists := map[string]bool{}
-	for _, e := range stackProgress(s, stack) {
+	for _, e := range stackProgress(condition.New(s, time.Now()), stack) {
 		name := e.GetService().GetSpec().GetName()
 		if exists[name] = true; !proto.Equal(e, sent[name]) {
 			res.Services = append(res.Services, e)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/netconfig"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
@@ -183,6 +184,7 @@ func newTaskView(s state.Snapshot) *taskView {
 
 func (v *taskView) entry(t *warrenv1.Task) *warrenv1.TaskEntry {
 	e := &warrenv1.TaskEntry{Task: t, NodeHostname: v.hostname(t.GetNodeId()), Image: v.image(t)}
+	e.NodeDown = slot.OnDownNode(v.snapshot, t)
 	e.Ipv6Address, e.PublicIpv6Address = netconfig.TaskIPv6(v.snapshot.Cluster(), v.snapshot.Node(t.GetNodeId()), t)
 	return e
 }

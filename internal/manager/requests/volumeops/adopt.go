@@ -5,8 +5,10 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cuemby/warren/internal/id"
+	"github.com/cuemby/warren/internal/manager/condition"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -72,7 +74,7 @@ func unknownEntries(s state.Snapshot) (entries []*warrenv1.VolumeEntry) {
 	for c := range s.VolumeCopies("") {
 		if c.GetUnknown() != nil && !byID[c.GetVolumeId()] {
 			byID[c.GetVolumeId()] = true
-			entries = append(entries, volumeEntry(s, &warrenv1.Volume{Meta: &warrenv1.Meta{Id: c.GetVolumeId()}, Spec: c.GetUnknown()}))
+			entries = append(entries, volumeEntry(condition.New(s, time.Now()), &warrenv1.Volume{Meta: &warrenv1.Meta{Id: c.GetVolumeId()}, Spec: c.GetUnknown()}))
 		}
 	}
 	slices.SortStableFunc(entries, func(a, b *warrenv1.VolumeEntry) int {

@@ -7,11 +7,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/id"
 	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/manager/condition"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
@@ -87,7 +89,7 @@ func (h *Handler) ListVolumes(ctx context.Context, req *warrenv1.ListVolumesRequ
 		return nil, err
 	}
 	s, size := h.Store.Snapshot(), requests.PageSize(req.GetPageSize())
-	res := &warrenv1.ListVolumesResponse{}
+	res, judge := &warrenv1.ListVolumesResponse{}, condition.New(s, time.Now())
 	for volume := range s.Volumes() {
 		if after != nil && volume.GetSpec().GetName() <= after[0] {
 			continue
@@ -96,7 +98,7 @@ func (h *Handler) ListVolumes(ctx context.Context, req *warrenv1.ListVolumesRequ
 			res.NextPageToken = requests.Cursor{res.Volumes[size-1].GetVolume().GetSpec().GetName()}.Token()
 			break
 		}
-		res.Volumes = append(res.Volumes, volumeEntry(s, volume))
+		res.Volumes = append(res.Volumes, volumeEntry(judge, volume))
 	}
 	if res.GetNextPageToken() == "" {
 		res.Unknown = unknownEntries(s)
@@ -114,7 +116,7 @@ func (h *Handler) GetVolume(ctx context.Context, req *warrenv1.GetVolumeRequest)
 	if err != nil {
 		return nil, err
 	}
-	entry := volumeEntry(s, volume)
+	entry := volumeEntry(condition.New(s, time.Now()), volume)
 	h.measure(ctx, s, []*warrenv1.VolumeEntry{entry})
 	return &warrenv1.GetVolumeResponse{Entry: entry}, nil
 }
@@ -130,8 +132,8 @@ func findVolume(s state.Snapshot, name string) (*warrenv1.Volume, error) {
 }
 
 // volumeEntry returns a volume with its copies, sorted by hostname, and the services that use it.
-func volumeEntry(s state.Snapshot, volume *warrenv1.Volume) *warrenv1.VolumeEntry {
-	e := &warrenv1.VolumeEntry{Volume: volume}
+func volumeEntry(j condition.Judge, volume *warrenv1.Volume) *warrenv1.VolumeEntry {
+	s, e := j.Snapshot, &warrenv1.VolumeEntry{Volume: volume, Condition: j.OfVolume(volume)}
 	for c := range s.VolumeCopies(volume.GetMeta().GetId()) {
 		node := s.Node(c.GetNodeId())
 		e.Copies = append(e.Copies, &warrenv1.VolumeCopyEntry{
@@ -315,7 +317,7 @@ func (h *Handler) PruneVolumes(ctx context.Context, req *warrenv1.PruneVolumesRe
 	res := &warrenv1.PruneVolumesResponse{}
 	for volume := range s.Volumes() {
 		if prunable(s, volume, req.GetLabels()) {
-			res.Volumes = append(res.Volumes, volumeEntry(s, volume))
+			res.Volumes = append(res.Volumes, volumeEntry(condition.New(s, time.Now()), volume))
 		}
 	}
 	h.measure(ctx, s, res.GetVolumes()) // deleted volumes have no size any more

@@ -7,6 +7,8 @@ import { fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import { file_google_protobuf_timestamp } from "@bufbuild/protobuf/wkt";
 import { file_warren_v1_access } from "./access_pb.ts";
+import type { Condition } from "./condition_pb.ts";
+import { file_warren_v1_condition } from "./condition_pb.ts";
 import type { Event, EventObject } from "./event_pb.ts";
 import { file_warren_v1_event } from "./event_pb.ts";
 import type { Message } from "@bufbuild/protobuf";
@@ -15,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/explain.proto.
  */
 export const file_warren_v1_explain: GenFile = /*@__PURE__*/
-  fileDesc("Chd3YXJyZW4vdjEvZXhwbGFpbi5wcm90bxIJd2FycmVuLnYxIkUKDkV4cGxhaW5SZXF1ZXN0EiYKBm9iamVjdBgBIAEoDjIWLndhcnJlbi52MS5FdmVudE9iamVjdBILCgNyZWYYAiABKAkiMwoNRHJ5UnVuUmVxdWVzdBIRCglwcm9jZWR1cmUYASABKAkSDwoHcmVxdWVzdBgCIAEoDCJECg5EcnlSdW5SZXNwb25zZRIgCgZldmVudHMYASADKAsyEC53YXJyZW4udjEuRXZlbnQSEAoIcmVzcG9uc2UYAiABKAwivwEKD0V4cGxhaW5SZXNwb25zZRImCgZvYmplY3QYASABKA4yFi53YXJyZW4udjEuRXZlbnRPYmplY3QSCgoCaWQYAiABKAkSDAoEbmFtZRgDIAEoCRIOCgZ3YW50ZWQYBCABKAkSDgoGYWN0dWFsGAUgASgJEiAKBmNhdXNlcxgGIAMoCzIQLndhcnJlbi52MS5DYXVzZRIoCgpoYXBwZW5pbmdzGAcgAygLMhQud2FycmVuLnYxLkhhcHBlbmluZyJICgVDYXVzZRIPCgdtZXNzYWdlGAEgASgJEg4KBnJlbWVkeRgCIAEoCRIPCgdvYmplY3RzGAMgAygJEg0KBWNvdW50GAQgASgNIo0BCglIYXBwZW5pbmcSJgoCYXQYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiYKBm9iamVjdBgCIAEoDjIWLndhcnJlbi52MS5FdmVudE9iamVjdBITCgtvYmplY3RfbmFtZRgDIAEoCRIPCgdtZXNzYWdlGAQgASgJEgoKAmJ5GAUgASgJMrABCg5FeHBsYWluU2VydmljZRJPCgdFeHBsYWluEhkud2FycmVuLnYxLkV4cGxhaW5SZXF1ZXN0Ghoud2FycmVuLnYxLkV4cGxhaW5SZXNwb25zZSINkAIByqUZBgoEAQIDBxJNCgZEcnlSdW4SGC53YXJyZW4udjEuRHJ5UnVuUmVxdWVzdBoZLndhcnJlbi52MS5EcnlSdW5SZXNwb25zZSIOkAIByqUZBwoFAQIDBwhCM1oxZ2l0aHViLmNvbS9jdWVtYnkvd2FycmVuL3Byb3RvL3dhcnJlbi92MTt3YXJyZW52MWIGcHJvdG8z", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_event]);
+  fileDesc("Chd3YXJyZW4vdjEvZXhwbGFpbi5wcm90bxIJd2FycmVuLnYxIkUKDkV4cGxhaW5SZXF1ZXN0EiYKBm9iamVjdBgBIAEoDjIWLndhcnJlbi52MS5FdmVudE9iamVjdBILCgNyZWYYAiABKAkiMwoNRHJ5UnVuUmVxdWVzdBIRCglwcm9jZWR1cmUYASABKAkSDwoHcmVxdWVzdBgCIAEoDCJECg5EcnlSdW5SZXNwb25zZRIgCgZldmVudHMYASADKAsyEC53YXJyZW4udjEuRXZlbnQSEAoIcmVzcG9uc2UYAiABKAwi6AEKD0V4cGxhaW5SZXNwb25zZRImCgZvYmplY3QYASABKA4yFi53YXJyZW4udjEuRXZlbnRPYmplY3QSCgoCaWQYAiABKAkSDAoEbmFtZRgDIAEoCRIOCgZ3YW50ZWQYBCABKAkSDgoGYWN0dWFsGAUgASgJEiAKBmNhdXNlcxgGIAMoCzIQLndhcnJlbi52MS5DYXVzZRIoCgpoYXBwZW5pbmdzGAcgAygLMhQud2FycmVuLnYxLkhhcHBlbmluZxInCgljb25kaXRpb24YCCABKAsyFC53YXJyZW4udjEuQ29uZGl0aW9uIkgKBUNhdXNlEg8KB21lc3NhZ2UYASABKAkSDgoGcmVtZWR5GAIgASgJEg8KB29iamVjdHMYAyADKAkSDQoFY291bnQYBCABKA0ijQEKCUhhcHBlbmluZxImCgJhdBgBIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASJgoGb2JqZWN0GAIgASgOMhYud2FycmVuLnYxLkV2ZW50T2JqZWN0EhMKC29iamVjdF9uYW1lGAMgASgJEg8KB21lc3NhZ2UYBCABKAkSCgoCYnkYBSABKAkysAEKDkV4cGxhaW5TZXJ2aWNlEk8KB0V4cGxhaW4SGS53YXJyZW4udjEuRXhwbGFpblJlcXVlc3QaGi53YXJyZW4udjEuRXhwbGFpblJlc3BvbnNlIg2QAgHKpRkGCgQBAgMHEk0KBkRyeVJ1bhIYLndhcnJlbi52MS5EcnlSdW5SZXF1ZXN0Ghkud2FycmVuLnYxLkRyeVJ1blJlc3BvbnNlIg6QAgHKpRkHCgUBAgMHCEIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_condition, file_warren_v1_event]);
 
 /**
  * @generated from message warren.v1.ExplainRequest
@@ -144,6 +146,13 @@ export type ExplainResponse = Message<"warren.v1.ExplainResponse"> & {
    * @generated from field: repeated warren.v1.Happening happenings = 7;
    */
   happenings: Happening[];
+
+  /**
+   * Unset for tasks and schedules.
+   *
+   * @generated from field: warren.v1.Condition condition = 8;
+   */
+  condition?: Condition | undefined;
 };
 
 /**

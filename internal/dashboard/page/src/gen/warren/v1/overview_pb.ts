@@ -8,6 +8,8 @@ import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import { file_google_protobuf_timestamp } from "@bufbuild/protobuf/wkt";
 import type { Role } from "./access_pb.ts";
 import { file_warren_v1_access } from "./access_pb.ts";
+import type { Condition } from "./condition_pb.ts";
+import { file_warren_v1_condition } from "./condition_pb.ts";
 import type { HealthState } from "./health_pb.ts";
 import { file_warren_v1_health } from "./health_pb.ts";
 import type { JobState } from "./job_pb.ts";
@@ -24,7 +26,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/overview.proto.
  */
 export const file_warren_v1_overview: GenFile = /*@__PURE__*/
-  fileDesc("Chh3YXJyZW4vdjEvb3ZlcnZpZXcucHJvdG8SCXdhcnJlbi52MSIWChRXYXRjaE92ZXJ2aWV3UmVxdWVzdCKZAgoVV2F0Y2hPdmVydmlld1Jlc3BvbnNlEg0KBXJlc2V0GAEgASgIEgwKBG1vcmUYAiABKAgSJwoDbm93GAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIlCgVub2RlcxgEIAMoCzIWLndhcnJlbi52MS5Ob2RlU3VtbWFyeRIrCghzZXJ2aWNlcxgFIAMoCzIZLndhcnJlbi52MS5TZXJ2aWNlU3VtbWFyeRIlCgV0YXNrcxgGIAMoCzIWLndhcnJlbi52MS5UYXNrU3VtbWFyeRIPCgdyZW1vdmVkGAcgAygJEh0KBHJvbGUYCCABKA4yDy53YXJyZW4udjEuUm9sZRIPCgdjbHVzdGVyGAkgASgJIqMCCgtOb2RlU3VtbWFyeRIKCgJpZBgBIAEoCRIQCghob3N0bmFtZRgCIAEoCRIjCgVzdGF0ZRgDIAEoDjIULndhcnJlbi52MS5Ob2RlU3RhdGUSKQoFc2luY2UYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEjEKDGF2YWlsYWJpbGl0eRgFIAEoDjIbLndhcnJlbi52MS5Ob2RlQXZhaWxhYmlsaXR5Eg8KB21hbmFnZXIYBiABKAgSDAoEYWRkchgHIAEoCRIVCg1hZ2VudF92ZXJzaW9uGAggASgJEhEKCW5hbm9fY3B1cxgJIAEoAxIUCgxtZW1vcnlfYnl0ZXMYCiABKAMSFAoMZGlza19wZXJjZW50GAsgASgNIvoBCg5TZXJ2aWNlU3VtbWFyeRIKCgJpZBgBIAEoCRIMCgRuYW1lGAIgASgJEg0KBXN0YWNrGAMgASgJEiQKBGtpbmQYBCABKA4yFi53YXJyZW4udjEuU2VydmljZUtpbmQSDQoFaW1hZ2UYBSABKAkSLAoIcHJvZ3Jlc3MYBiABKAsyGi53YXJyZW4udjEuU2VydmljZVByb2dyZXNzEigKB3JvbGxvdXQYByABKA4yFy53YXJyZW4udjEuUm9sbG91dFN0YXRlEhAKCHJldmlzaW9uGAggASgEEiAKA2pvYhgJIAEoDjITLndhcnJlbi52MS5Kb2JTdGF0ZSKOAgoLVGFza1N1bW1hcnkSCgoCaWQYASABKAkSDAoEbmFtZRgCIAEoCRISCgpzZXJ2aWNlX2lkGAMgASgJEg8KB25vZGVfaWQYBCABKAkSIwoFc3RhdGUYBSABKA4yFC53YXJyZW4udjEuVGFza1N0YXRlEikKBXNpbmNlGAYgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBImCgZoZWFsdGgYByABKA4yFi53YXJyZW4udjEuSGVhbHRoU3RhdGUSDwoHYXR0ZW1wdBgIIAEoDRIQCghyZXZpc2lvbhgJIAEoBBIUCgxtZW1vcnlfYnl0ZXMYCiABKAMSDwoHbWVzc2FnZRgLIAEoCSp3CgtTZXJ2aWNlS2luZBIcChhTRVJWSUNFX0tJTkRfVU5TUEVDSUZJRUQQABIbChdTRVJWSUNFX0tJTkRfUkVQTElDQVRFRBABEhcKE1NFUlZJQ0VfS0lORF9HTE9CQUwQAhIUChBTRVJWSUNFX0tJTkRfSk9CEAMycgoPT3ZlcnZpZXdTZXJ2aWNlEl8KDVdhdGNoT3ZlcnZpZXcSHy53YXJyZW4udjEuV2F0Y2hPdmVydmlld1JlcXVlc3QaIC53YXJyZW4udjEuV2F0Y2hPdmVydmlld1Jlc3BvbnNlIgnKpRkFCgMBAgMwAUIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_health, file_warren_v1_job, file_warren_v1_node, file_warren_v1_service, file_warren_v1_task]);
+  fileDesc("Chh3YXJyZW4vdjEvb3ZlcnZpZXcucHJvdG8SCXdhcnJlbi52MSIWChRXYXRjaE92ZXJ2aWV3UmVxdWVzdCKZAgoVV2F0Y2hPdmVydmlld1Jlc3BvbnNlEg0KBXJlc2V0GAEgASgIEgwKBG1vcmUYAiABKAgSJwoDbm93GAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIlCgVub2RlcxgEIAMoCzIWLndhcnJlbi52MS5Ob2RlU3VtbWFyeRIrCghzZXJ2aWNlcxgFIAMoCzIZLndhcnJlbi52MS5TZXJ2aWNlU3VtbWFyeRIlCgV0YXNrcxgGIAMoCzIWLndhcnJlbi52MS5UYXNrU3VtbWFyeRIPCgdyZW1vdmVkGAcgAygJEh0KBHJvbGUYCCABKA4yDy53YXJyZW4udjEuUm9sZRIPCgdjbHVzdGVyGAkgASgJIswCCgtOb2RlU3VtbWFyeRIKCgJpZBgBIAEoCRIQCghob3N0bmFtZRgCIAEoCRIjCgVzdGF0ZRgDIAEoDjIULndhcnJlbi52MS5Ob2RlU3RhdGUSKQoFc2luY2UYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEjEKDGF2YWlsYWJpbGl0eRgFIAEoDjIbLndhcnJlbi52MS5Ob2RlQXZhaWxhYmlsaXR5Eg8KB21hbmFnZXIYBiABKAgSDAoEYWRkchgHIAEoCRIVCg1hZ2VudF92ZXJzaW9uGAggASgJEhEKCW5hbm9fY3B1cxgJIAEoAxIUCgxtZW1vcnlfYnl0ZXMYCiABKAMSFAoMZGlza19wZXJjZW50GAsgASgNEicKCWNvbmRpdGlvbhgMIAEoCzIULndhcnJlbi52MS5Db25kaXRpb24iowIKDlNlcnZpY2VTdW1tYXJ5EgoKAmlkGAEgASgJEgwKBG5hbWUYAiABKAkSDQoFc3RhY2sYAyABKAkSJAoEa2luZBgEIAEoDjIWLndhcnJlbi52MS5TZXJ2aWNlS2luZBINCgVpbWFnZRgFIAEoCRIsCghwcm9ncmVzcxgGIAEoCzIaLndhcnJlbi52MS5TZXJ2aWNlUHJvZ3Jlc3MSKAoHcm9sbG91dBgHIAEoDjIXLndhcnJlbi52MS5Sb2xsb3V0U3RhdGUSEAoIcmV2aXNpb24YCCABKAQSIAoDam9iGAkgASgOMhMud2FycmVuLnYxLkpvYlN0YXRlEicKCWNvbmRpdGlvbhgKIAEoCzIULndhcnJlbi52MS5Db25kaXRpb24ioQIKC1Rhc2tTdW1tYXJ5EgoKAmlkGAEgASgJEgwKBG5hbWUYAiABKAkSEgoKc2VydmljZV9pZBgDIAEoCRIPCgdub2RlX2lkGAQgASgJEiMKBXN0YXRlGAUgASgOMhQud2FycmVuLnYxLlRhc2tTdGF0ZRIpCgVzaW5jZRgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASJgoGaGVhbHRoGAcgASgOMhYud2FycmVuLnYxLkhlYWx0aFN0YXRlEg8KB2F0dGVtcHQYCCABKA0SEAoIcmV2aXNpb24YCSABKAQSFAoMbWVtb3J5X2J5dGVzGAogASgDEg8KB21lc3NhZ2UYCyABKAkSEQoJbm9kZV9kb3duGAwgASgIKncKC1NlcnZpY2VLaW5kEhwKGFNFUlZJQ0VfS0lORF9VTlNQRUNJRklFRBAAEhsKF1NFUlZJQ0VfS0lORF9SRVBMSUNBVEVEEAESFwoTU0VSVklDRV9LSU5EX0dMT0JBTBACEhQKEFNFUlZJQ0VfS0lORF9KT0IQAzJyCg9PdmVydmlld1NlcnZpY2USXwoNV2F0Y2hPdmVydmlldxIfLndhcnJlbi52MS5XYXRjaE92ZXJ2aWV3UmVxdWVzdBogLndhcnJlbi52MS5XYXRjaE92ZXJ2aWV3UmVzcG9uc2UiCcqlGQUKAwECAzABQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_condition, file_warren_v1_health, file_warren_v1_job, file_warren_v1_node, file_warren_v1_service, file_warren_v1_task]);
 
 /**
  * @generated from message warren.v1.WatchOverviewRequest
@@ -178,6 +180,11 @@ export type NodeSummary = Message<"warren.v1.NodeSummary"> & {
    * @generated from field: uint32 disk_percent = 11;
    */
   diskPercent: number;
+
+  /**
+   * @generated from field: warren.v1.Condition condition = 12;
+   */
+  condition?: Condition | undefined;
 };
 
 /**
@@ -245,6 +252,11 @@ export type ServiceSummary = Message<"warren.v1.ServiceSummary"> & {
    * @generated from field: warren.v1.JobState job = 9;
    */
   job: JobState;
+
+  /**
+   * @generated from field: warren.v1.Condition condition = 10;
+   */
+  condition?: Condition | undefined;
 };
 
 /**
@@ -322,6 +334,13 @@ export type TaskSummary = Message<"warren.v1.TaskSummary"> & {
    * @generated from field: string message = 11;
    */
   message: string;
+
+  /**
+   * The task has not ended as far as the managers know, but its node is down. So its status is outdated.
+   *
+   * @generated from field: bool node_down = 12;
+   */
+  nodeDown: boolean;
 };
 
 /**

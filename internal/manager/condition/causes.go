@@ -1,4 +1,4 @@
-package explain
+package condition
 
 import (
 	"cmp"
@@ -31,12 +31,19 @@ const (
 	rolloutHeld                 // the rollout is paused, or waits to be promoted
 	surroundings                // problems with ports and addresses of the service
 	inProgress                  // nothing is wrong: the work is still in progress
+	rolledBack                  // an update has failed, and its rollback is complete
+	pastFailure                 // why this update has failed
 	completed                   // nothing is wrong: the program has ended, as its policy allows
 )
 
 // cause is a problem of one task, or the same problem of several tasks.
 type cause struct {
 	rank rank
+	// state is the condition of a node, a volume or a manager with this cause. Unspecified: it still
+	// works. The condition of a service depends on all its slots.
+	state warrenv1.ConditionState
+	// starting is set if every task has this cause for a while after its start.
+	starting bool
 	// key is the same for tasks with the same cause. Their messages may differ, because each
 	// message quotes the output of its own task.
 	key     string

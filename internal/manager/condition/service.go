@@ -1,4 +1,4 @@
-package explain
+package condition
 
 import (
 	"cmp"
@@ -6,27 +6,24 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/progress"
 	"github.com/cuemby/warren/internal/manager/slot"
-	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// Service explains why a service is not as desired, and lists what happened to it.
-func Service(at state.Snapshot, service *warrenv1.Service, events []*warrenv1.Event, now time.Time) *warrenv1.ExplainResponse {
-	s := sources{at, events, now}
-	p := progress.Summary(at, service)
+// ExplainService explains why a service is not as desired.
+func (s Judge) ExplainService(service *warrenv1.Service) *warrenv1.ExplainResponse {
+	p := progress.Summary(s.Snapshot, service)
 	return &warrenv1.ExplainResponse{
 		Object: warrenv1.EventObject_EVENT_OBJECT_SERVICE, Id: service.GetMeta().GetId(), Name: service.GetSpec().GetName(),
 		Wanted: wantedOf(service, p), Actual: actualOf(service, p),
-		Causes:     s.serviceCauses(service, p).listFor(service),
-		Happenings: s.serviceHistory(service),
+		Causes:    s.serviceCauses(service, p).listFor(service),
+		Condition: s.OfService(service, p),
 	}
 }
 
@@ -65,14 +62,14 @@ func actualOf(service *warrenv1.Service, p *warrenv1.ServiceProgress) string {
 }
 
 // left returns which nodes have not deleted the tasks of a removed service yet.
-func (s sources) left(slots []slot.Slot) string {
+func (s Judge) left(slots []slot.Slot) string {
 	tasks, nodes := 0, map[string]bool{}
 	for i := range slots {
 		ended := slices.DeleteFunc(slices.Clone(slots[i].Spent), func(t *warrenv1.Task) bool { return slot.Deletable(s.Snapshot, t) })
 		for _, t := range slices.Concat(slots[i].Live, slots[i].Ending, ended) {
 			if !slot.Unassigned(t) {
 				tasks++
-				nodes[s.nodeName(t.GetNodeId())] = true
+				nodes[s.NodeName(t.GetNodeId())] = true
 			}
 		}
 	}
@@ -89,7 +86,7 @@ func (s sources) left(slots []slot.Slot) string {
 }
 
 // serviceCauses returns why a service is not as desired.
-func (s sources) serviceCauses(service *warrenv1.Service, p *warrenv1.ServiceProgress) causes {
+func (s Judge) serviceCauses(service *warrenv1.Service, p *warrenv1.ServiceProgress) causes {
 	var all causes
 	slots := slot.Of(s.Snapshot, service.GetMeta().GetId())
 	if service.GetRemoving() {
@@ -112,11 +109,14 @@ func (s sources) serviceCauses(service *warrenv1.Service, p *warrenv1.ServicePro
 			if c, wrong := s.outputCause(t); wrong {
 				all.add(c)
 			}
+			s.reachCauses(&all, t)
 		}
+	}
+	if root := s.BrokenDependency(service); root != nil && !specs.AwaitsDependencies(service) {
+		all.add(s.dependencyCause(root))
 	}
 	s.endpointCauses(&all, service)
 	s.autoUpdateCauses(&all, service)
-	s.firewallCauses(&all, slots)
 	for _, c := range slot.UnknownVolumes(s.Snapshot, service.GetSpec()) {
 		name, node := c.GetVolumeName(), cmp.Or(s.Hostname(c.GetNodeId()), c.GetNodeId())
 		all.add(cause{
@@ -143,7 +143,7 @@ func (s sources) serviceCauses(service *warrenv1.Service, p *warrenv1.ServicePro
 }
 
 // slotCauses adds the problems of one slot of a service.
-func (s sources) slotCauses(all *causes, service *warrenv1.Service, in *slot.Slot) {
+func (s Judge) slotCauses(all *causes, service *warrenv1.Service, in *slot.Slot) {
 	current := slices.IndexFunc(in.Live, func(t *warrenv1.Task) bool { return t.GetRevision() == service.GetRevision() })
 	before := slices.IndexFunc(in.Live, func(t *warrenv1.Task) bool { return t.GetRevision() != service.GetRevision() })
 	waiting := slices.IndexFunc(in.Live, slot.Unassigned)
@@ -165,6 +165,9 @@ func (s sources) slotCauses(all *causes, service *warrenv1.Service, in *slot.Slo
 			// its replacement is starting.
 			if last, failed := s.lastEnd(service, in); failed && c.rank == inProgress {
 				c = last
+			} else if lost := lostPredecessor(in); lost != nil && (c.rank == inProgress || c.starting) {
+				c.rank, c.key, c.starting = nodeDown, lost.GetNodeId(), false
+				c.message = "was lost with node " + s.NodeName(lost.GetNodeId()) + ", and its replacement " + c.message
 			}
 			all.add(c)
 		}
@@ -179,7 +182,7 @@ func (s sources) slotCauses(all *causes, service *warrenv1.Service, in *slot.Slo
 			return
 		}
 		all.add(cause{
-			rank: inProgress, key: "turn", objects: []string{s.taskName(t)}, noun: "task",
+			rank: inProgress, key: "turn", objects: []string{s.TaskName(t)}, noun: "task",
 			message: fmt.Sprintf("waits for its turn to be replaced by one of revision %d", service.GetRevision()),
 		})
 	case in.Done(service, service.GetRevision()):
@@ -192,9 +195,19 @@ func (s sources) slotCauses(all *causes, service *warrenv1.Service, in *slot.Slo
 	}
 }
 
+// lostPredecessor returns the lost task that the only live task of a slot replaces, or nil. It also
+// returns nil if the new task is past its first start.
+func lostPredecessor(in *slot.Slot) *warrenv1.Task {
+	if len(in.Live) != 1 || in.Live[0].GetStatus().GetAttempt() > 1 || len(in.Ending) > 0 || len(in.Ended) == 0 ||
+		in.Ended[0].GetStatus().GetState() != warrenv1.TaskState_TASK_STATE_LOST {
+		return nil
+	}
+	return in.Ended[0]
+}
+
 // nextAttempt returns "; tried again at TIME" if a slot waits after failures, or else an empty
 // string.
-func (s sources) nextAttempt(service *warrenv1.Service, in *slot.Slot) string {
+func (s Judge) nextAttempt(service *warrenv1.Service, in *slot.Slot) string {
 	if next := in.NotBefore(service, service.GetRevision(), s.now); next.After(s.now) {
 		return "; tried again at " + next.UTC().Format("15:04:05 UTC")
 	}
@@ -204,7 +217,7 @@ func (s sources) nextAttempt(service *warrenv1.Service, in *slot.Slot) string {
 // addFailedMove looks for a task that should leave its node but must stay, because its last
 // replacement has failed. If there is such a task, addFailedMove adds it to the causes and returns
 // true.
-func (s sources) addFailedMove(all *causes, service *warrenv1.Service, in *slot.Slot) bool {
+func (s Judge) addFailedMove(all *causes, service *warrenv1.Service, in *slot.Slot) bool {
 	last, failed := s.lastEnd(service, in)
 	if !failed {
 		return false
@@ -229,8 +242,8 @@ func pausedByFailure(service *warrenv1.Service) bool {
 }
 
 // lastEnd returns why the slot's last task of the current revision ended, and whether it failed.
-func (s sources) lastEnd(service *warrenv1.Service, in *slot.Slot) (cause, bool) {
-	if len(in.Ended) == 0 || in.Ended[0].GetRevision() != service.GetRevision() || !isFailure(in.Ended[0].GetStatus().GetState()) {
+func (s Judge) lastEnd(service *warrenv1.Service, in *slot.Slot) (cause, bool) {
+	if len(in.Ended) == 0 || in.Ended[0].GetRevision() != service.GetRevision() || !EndedByItself(in.Ended[0].GetStatus().GetState()) {
 		return cause{}, false
 	}
 	return s.diagnose(in.Ended[0])
@@ -238,7 +251,7 @@ func (s sources) lastEnd(service *warrenv1.Service, in *slot.Slot) (cause, bool)
 
 // notRestarted returns why the last task of a slot ended, if the restart policy leaves the slot
 // empty.
-func (s sources) notRestarted(service *warrenv1.Service, t *warrenv1.Task) cause {
+func (s Judge) notRestarted(service *warrenv1.Service, t *warrenv1.Task) cause {
 	c, _ := s.diagnose(t)
 	again := fmt.Sprintf("run it again: `warrenctl service update %s --force`", service.GetSpec().GetName())
 	if t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_COMPLETE {
@@ -265,7 +278,7 @@ func conditionOf(service *warrenv1.Service) string {
 // addStuckTask looks for a task that should leave its node but must stay, because its replacement,
 // the task `next`, fits on no node. If there is such a task, addStuckTask adds it to the causes and
 // returns true.
-func (s sources) addStuckTask(all *causes, live []*warrenv1.Task, next *warrenv1.Task) bool {
+func (s Judge) addStuckTask(all *causes, live []*warrenv1.Task, next *warrenv1.Task) bool {
 	for _, t := range live {
 		n := s.Node(t.GetNodeId())
 		var where string
@@ -283,8 +296,8 @@ func (s sources) addStuckTask(all *causes, live []*warrenv1.Task, next *warrenv1
 		}
 		why := next.GetStatus().GetMessage()
 		c := cause{
-			rank: noNodeFits, key: t.GetNodeId() + where + why, objects: []string{s.taskName(t)}, noun: "task", at: next.GetStatus().GetSince().AsTime().UnixNano(),
-			message: fmt.Sprintf("stays on node %s%s, until its replacement has a node%s", s.nodeName(t.GetNodeId()), where, reasonSuffix(why)),
+			rank: noNodeFits, key: t.GetNodeId() + where + why, objects: []string{s.TaskName(t)}, noun: "task", at: next.GetStatus().GetSince().AsTime().UnixNano(),
+			message: fmt.Sprintf("stays on node %s%s, until its replacement has a node%s", s.NodeName(t.GetNodeId()), where, reasonSuffix(why)),
 			remedy:  s.placementRemedy(t, reason.Of(next.GetStatus())),
 		}
 		if why == "" {
@@ -298,7 +311,7 @@ func (s sources) addStuckTask(all *causes, live []*warrenv1.Task, next *warrenv1
 
 // rolloutCauses adds the reason why the service's rollout does not continue, or why the service was
 // rolled back.
-func (s sources) rolloutCauses(all *causes, service *warrenv1.Service, runsToEnd bool) {
+func (s Judge) rolloutCauses(all *causes, service *warrenv1.Service, runsToEnd bool) {
 	if c, waits := s.waitCause(service); waits {
 		all.add(c)
 		return
@@ -324,10 +337,10 @@ func (s sources) rolloutCauses(all *causes, service *warrenv1.Service, runsToEnd
 	case r.GetRollback() && r.GetTo() == service.GetRevision() && s.Revision(service.GetMeta().GetId(), r.GetFrom()).GetFailure() != "":
 		failure := s.Revision(service.GetMeta().GetId(), r.GetFrom()).GetFailure()
 		verb := "the service rolled back"
+		about.rank = rolledBack
 		if r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_RUNNING {
-			verb = "the service is rolling back"
+			about.rank, verb = intended, "the service is rolling back"
 		}
-		about.rank = intended
 		about.message = fmt.Sprintf("the rollout to revision %d failed, and %s to revision %d: %s", r.GetFrom(), verb, r.GetTo(), failure)
 		about.remedy = cmp.Or(s.failureRemedy(service, runsToEnd), fmt.Sprintf("correct what failed and update it again: `warrenctl service update %s`", name))
 		s.failuresOf(all, service, r.GetFrom())
@@ -341,7 +354,7 @@ func (s sources) rolloutCauses(all *causes, service *warrenv1.Service, runsToEnd
 }
 
 // outdated reports whether the service has a task of an old revision that is desired to run.
-func (s sources) outdated(service *warrenv1.Service) bool {
+func (s Judge) outdated(service *warrenv1.Service) bool {
 	for t := range s.TasksByService(service.GetMeta().GetId()) {
 		if lifecycle.Wanted(t) && t.GetRevision() != service.GetRevision() {
 			return true
@@ -352,7 +365,7 @@ func (s sources) outdated(service *warrenv1.Service) bool {
 
 // failuresOf adds the problems that tasks had with a revision. Call it if the service was rolled
 // back from this revision.
-func (s sources) failuresOf(all *causes, service *warrenv1.Service, revision uint64) {
+func (s Judge) failuresOf(all *causes, service *warrenv1.Service, revision uint64) {
 	for t := range s.TasksByService(service.GetMeta().GetId()) {
 		if t.GetRevision() != revision {
 			continue
@@ -362,7 +375,7 @@ func (s sources) failuresOf(all *causes, service *warrenv1.Service, revision uin
 			c, wrong = s.lastAttempt(t)
 		}
 		if wrong && c.rank != inProgress {
-			c.key = fmt.Sprintf("%d %s", revision, c.key)
+			c.rank, c.key = pastFailure, fmt.Sprintf("%d %s", revision, c.key)
 			c.message = fmt.Sprintf("of revision %d: %s", revision, c.message)
 			all.add(c)
 		}
@@ -372,7 +385,7 @@ func (s sources) failuresOf(all *causes, service *warrenv1.Service, revision uin
 // lastAttempt looks in a task's incidents for the last time when its program ended or its health
 // check failed. It returns this problem, and reports whether there was one. The task's state does
 // not show the problem if the task is restarting, or if it was stopped before its node could react.
-func (s sources) lastAttempt(t *warrenv1.Task) (c cause, failed bool) {
+func (s Judge) lastAttempt(t *warrenv1.Task) (c cause, failed bool) {
 	for _, i := range slices.Backward(t.GetStatus().GetIncidents()) {
 		switch i.GetKind() {
 		case warrenv1.IncidentKind_INCIDENT_KIND_EXIT:
@@ -385,8 +398,8 @@ func (s sources) lastAttempt(t *warrenv1.Task) (c cause, failed bool) {
 	return cause{}, false
 }
 
-// isFailure reports whether a task in this state has ended by itself, or could not start.
-func isFailure(state warrenv1.TaskState) bool {
+// EndedByItself reports whether a task in this state has ended by itself, or could not start.
+func EndedByItself(state warrenv1.TaskState) bool {
 	switch state {
 	case warrenv1.TaskState_TASK_STATE_FAILED, warrenv1.TaskState_TASK_STATE_REJECTED, warrenv1.TaskState_TASK_STATE_COMPLETE:
 		return true
@@ -396,9 +409,12 @@ func isFailure(state warrenv1.TaskState) bool {
 
 // endpointCauses adds the problems of the service's virtual address and published ports. For
 // example, another program on a node may use a published port.
-func (s sources) endpointCauses(all *causes, service *warrenv1.Service) {
+func (s Judge) endpointCauses(all *causes, service *warrenv1.Service) {
 	for _, problem := range service.GetEndpoint().GetProblems() {
 		all.add(cause{rank: surroundings, key: problem, message: problem})
+	}
+	if len(service.GetEndpoint().GetPorts()) == 0 {
+		return
 	}
 	for n := range s.Nodes() {
 		for _, taken := range n.GetStatus().GetOverlay().GetTakenPorts() {
@@ -410,24 +426,10 @@ func (s sources) endpointCauses(all *causes, service *warrenv1.Service) {
 			program := cmp.Or(taken.GetBy(), "another program")
 			port := specs.TakenPort(taken).String()
 			all.add(cause{
-				rank: surroundings, key: "port " + port, objects: []string{s.nodeName(n.GetMeta().GetId())}, noun: "node",
+				rank: surroundings, key: "port " + port, objects: []string{s.NodeName(n.GetMeta().GetId())}, noun: "node",
 				message: fmt.Sprintf("the published port %s is %s's, and leads there and not to the service", port, program),
 				remedy:  fmt.Sprintf("stop that program there, or publish another port: `warrenctl service update %s --publish`", service.GetSpec().GetName()),
 			})
-		}
-	}
-}
-
-// firewallCauses adds the firewalls that block the overlay on the nodes of the service's tasks.
-func (s sources) firewallCauses(all *causes, slots []slot.Slot) {
-	seen := map[string]bool{}
-	for i := range slots {
-		for _, t := range slots[i].Live {
-			id := t.GetNodeId()
-			if blocked := s.Node(id).GetStatus().GetOverlay().GetFirewall(); blocked != "" && !seen[id] {
-				seen[id] = true
-				all.add(cause{rank: surroundings, key: "firewall", objects: []string{s.nodeName(id)}, noun: "node", message: blocked})
-			}
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package explain
+package condition
 
 import (
 	"slices"
@@ -15,7 +15,7 @@ import (
 // task of its slot uses, such as a port of its node. With start-first order, the old task keeps it
 // until the new task serves, so the new task may wait forever. orderRemedy returns an empty string
 // if another order would not help.
-func (s sources) orderRemedy(t *warrenv1.Task, p *warrenv1.PlacementReason) string {
+func (s Judge) orderRemedy(t *warrenv1.Task, p *warrenv1.PlacementReason) string {
 	service := s.Service(t.GetServiceId())
 	if !slot.Unassigned(t) || slot.StopFirst(service) || policy.Of(service).Strategy != warrenv1.RolloutStrategy_ROLLOUT_STRATEGY_ROLLING {
 		return ""

@@ -1,44 +1,78 @@
-package explain
+package condition
 
 import (
 	"cmp"
 	"fmt"
-	"time"
+	"slices"
 
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/slot"
-	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// Node explains what is wrong with a node, and lists what happened to it.
-func Node(at state.Snapshot, n *warrenv1.Node, events []*warrenv1.Event, now time.Time) *warrenv1.ExplainResponse {
-	s := sources{at, events, now}
+// ExplainNode explains what is wrong with a node.
+func (s Judge) ExplainNode(n *warrenv1.Node) *warrenv1.ExplainResponse {
 	return &warrenv1.ExplainResponse{
-		Object: warrenv1.EventObject_EVENT_OBJECT_NODE, Id: n.GetMeta().GetId(), Name: s.nodeName(n.GetMeta().GetId()),
+		Object: warrenv1.EventObject_EVENT_OBJECT_NODE, Id: n.GetMeta().GetId(), Name: s.NodeName(n.GetMeta().GetId()),
 		Wanted: s.wantedOfNode(n), Actual: s.actualOfNode(n),
-		Causes:     s.nodeCauses(n).list(),
-		Happenings: s.nodeHistory(n),
+		Causes:    s.nodeCauses(n).list(),
+		Condition: s.OfNode(n),
 	}
 }
 
-func (s sources) wantedOfNode(n *warrenv1.Node) string {
+// OfNode returns the condition of a node. The problems of single tasks do not count.
+func (s Judge) OfNode(n *warrenv1.Node) *warrenv1.Condition {
+	c := s.fromCauses(s.machineCauses(n), n.GetStatus().GetSince().AsTime())
+	if specs.IsProblem(c.GetState()) {
+		affect(c, s.affectedByNode(n))
+	}
+	return c
+}
+
+// affectedByNode returns the volumes with data on a node, the services that have or have just lost a
+// task there, and the services that depend on these.
+func (s Judge) affectedByNode(n *warrenv1.Node) (objects []*warrenv1.AffectedObject) {
+	var services []*warrenv1.Service
+	for t := range s.TasksByNode(n.GetMeta().GetId()) {
+		if lifecycle.Wanted(t) || isDown(n) && t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_LOST {
+			services = append(services, s.Service(t.GetServiceId()))
+		}
+	}
+	for c := range s.VolumeCopiesByNode(n.GetMeta().GetId()) {
+		if volume := s.Volume(c.GetVolumeId()); volume != nil && !c.GetDeleting() {
+			all, users := s.volumeCauses(volume)
+			services = append(services, users...)
+			objects = append(objects, &warrenv1.AffectedObject{
+				Object: warrenv1.EventObject_EVENT_OBJECT_VOLUME, Name: c.GetVolumeName(),
+				State: s.fromCauses(all, s.now).GetState(),
+			})
+		}
+	}
+	for _, service := range slices.Compact(slices.Clone(services)) {
+		if service != nil && s.own(service, nil).GetState() == Down {
+			services = append(services, s.dependents(service)...)
+		}
+	}
+	return append(objects, s.affectedServices(services)...)
+}
+
+func (s Judge) wantedOfNode(n *warrenv1.Node) string {
 	switch n.GetSpec().GetAvailability() {
 	case warrenv1.NodeAvailability_NODE_AVAILABILITY_PAUSE:
 		return "ready, keeps its tasks and takes no new ones" + by(n.GetWrittenBy())
 	case warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN:
 		text := "drained" + by(n.GetWrittenBy())
 		if deadline := n.GetSpec().GetDrainDeadline(); deadline != nil {
-			text += "; tasks that are left at " + s.at(deadline) + " are stopped"
+			text += "; tasks that are left at " + s.Time(deadline) + " are stopped"
 		}
 		return text
 	}
 	return "ready, takes tasks"
 }
 
-func (s sources) actualOfNode(n *warrenv1.Node) string {
+func (s Judge) actualOfNode(n *warrenv1.Node) string {
 	tasks := 0
 	for t := range s.TasksByNode(n.GetMeta().GetId()) {
 		if !lifecycle.Ended(t.GetStatus().GetState()) {
@@ -48,43 +82,63 @@ func (s sources) actualOfNode(n *warrenv1.Node) string {
 	return word(n.GetStatus().GetState().String(), "NODE_STATE_") + s.since(n.GetStatus().GetSince()) + ", " + plural(tasks, "task")
 }
 
-// nodeCauses returns why a node is not ready, why a drained node still has tasks, and other
+// nodeCauses returns the problems of a node, and those of its tasks that it may have caused.
+func (s Judge) nodeCauses(n *warrenv1.Node) causes {
+	all := s.machineCauses(n)
+	if placement.Open(n) {
+		s.startCauses(&all, n)
+	}
+	return all
+}
+
+// machineCauses returns why a node is not ready, why a drained node still has tasks, and other
 // problems of the node.
-func (s sources) nodeCauses(n *warrenv1.Node) causes {
+func (s Judge) machineCauses(n *warrenv1.Node) causes {
 	var all causes
-	name := s.nodeName(n.GetMeta().GetId())
+	name := s.NodeName(n.GetMeta().GetId())
 	status := n.GetStatus()
+	since := status.GetSince().AsTime().UnixNano()
 	switch status.GetState() {
 	case warrenv1.NodeState_NODE_STATE_DOWN:
 		all.add(cause{
-			rank: nodeDown, message: "is down" + s.since(status.GetSince()) + reasonSuffix(status.GetMessage()),
+			rank: nodeDown, state: Down, at: since, message: "is down" + s.since(status.GetSince()) + reasonSuffix(status.GetMessage()),
 			remedy: fmt.Sprintf("start the machine and its warren-agent, and see that it reaches a manager; or remove it for good: `warrenctl node rm %s`", name),
 		})
 	case warrenv1.NodeState_NODE_STATE_UNKNOWN, warrenv1.NodeState_NODE_STATE_DISCONNECTED:
+		state := Degraded
+		if status.GetState() == warrenv1.NodeState_NODE_STATE_DISCONNECTED { // the agent has announced its stop
+			state = Changing
+		}
 		all.add(cause{
-			rank: nodeUnconnected, message: "is not connected to any manager" + s.since(status.GetSince()) + reasonSuffix(status.GetMessage()),
-			remedy: "see whether warren-agent runs there and reaches a manager: `systemctl status warren-agent`",
+			rank: nodeUnconnected, state: state, at: since,
+			message: "is not connected to any manager" + s.since(status.GetSince()) + reasonSuffix(status.GetMessage()),
+			remedy:  "see whether warren-agent runs there and reaches a manager: `systemctl status warren-agent`",
 		})
 	}
-	s.drainCauses(&all, n)
+	var draining causes
+	s.drainCauses(&draining, n)
+	for _, c := range draining {
+		c.state, c.at = Changing, cmp.Or(c.at, n.GetMeta().GetUpdatedAt().AsTime().UnixNano())
+		all = append(all, c)
+	}
 	if duplicate := status.GetCopy(); duplicate != nil {
 		machine := duplicate.GetAddr()
 		if duplicate.GetHostname() != "" {
 			machine = duplicate.GetHostname() + " at " + machine
 		}
 		all.add(cause{
-			rank: surroundings, key: "copy", message: "was copied: the machine " + machine + " has the same identity, and was refused at " + s.at(duplicate.GetAt()),
+			rank: surroundings, key: "copy", message: "was copied: the machine " + machine + " has the same identity, and was refused at " + s.Time(duplicate.GetAt()),
 			remedy: "on the copy, run `warrenctl cluster leave --agent` and then `warrenctl cluster join`, which makes it a node of its own; or switch it off",
 		})
 	}
 	if problem := n.GetNetwork().GetProblem(); problem != "" {
-		all.add(cause{rank: surroundings, key: "subnet", message: "has no subnet of the overlay: " + problem})
+		all.add(cause{rank: surroundings, state: Degraded, key: "subnet", message: "has no subnet of the overlay: " + problem})
 	}
 	if status.GetOverlay().GetState() == warrenv1.OverlayState_OVERLAY_STATE_FAILED {
-		all.add(cause{rank: surroundings, key: "overlay", message: "its overlay has failed" + reasonSuffix(firstLine(status.GetOverlay().GetError()))})
+		all.add(cause{rank: surroundings, state: Degraded, key: "overlay", message: "its overlay has failed" + reasonSuffix(firstLine(status.GetOverlay().GetError()))})
 	}
 	if blocked := status.GetOverlay().GetFirewall(); blocked != "" {
-		all.add(cause{rank: surroundings, key: "firewall", message: blocked})
+		all.add(cause{rank: surroundings, state: Degraded, key: "firewall", message: blocked})
 	}
 	if status.GetOverlay().GetIpv6() == warrenv1.OverlayIpv6_OVERLAY_IPV6_FAILED {
 		all.add(cause{rank: surroundings, key: "ipv6", message: "its tasks have no IPv6" + reasonSuffix(firstLine(status.GetOverlay().GetIpv6Problem()))})
@@ -96,15 +150,12 @@ func (s sources) nodeCauses(n *warrenv1.Node) causes {
 			remedy:  "stop that program, or publish the service on another port",
 		})
 	}
-	if placement.Open(n) {
-		s.startCauses(&all, n)
-	}
 	return all
 }
 
 // drainCauses adds the tasks that are still on a drained node, with the reason why each of them is
 // still there.
-func (s sources) drainCauses(all *causes, n *warrenv1.Node) {
+func (s Judge) drainCauses(all *causes, n *warrenv1.Node) {
 	if n.GetSpec().GetAvailability() != warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN {
 		return
 	}
@@ -112,7 +163,7 @@ func (s sources) drainCauses(all *causes, n *warrenv1.Node) {
 		if lifecycle.Ended(t.GetStatus().GetState()) {
 			continue
 		}
-		about := cause{rank: inProgress, objects: []string{s.taskName(t)}, noun: "task"}
+		about := cause{rank: inProgress, objects: []string{s.TaskName(t)}, noun: "task"}
 		if !lifecycle.Wanted(t) {
 			about.key, about.message = "stopping", "is being stopped"
 			all.add(about)
@@ -151,7 +202,7 @@ func successor(in *slot.Slot, t *warrenv1.Task) *warrenv1.Task {
 // startCauses adds problems of the node's tasks to the causes that explain the node's state: an
 // image cannot be pulled, a program cannot start, or a program runs out of memory. The node itself
 // may be the reason for these problems.
-func (s sources) startCauses(all *causes, n *warrenv1.Node) {
+func (s Judge) startCauses(all *causes, n *warrenv1.Node) {
 	for t := range s.TasksByNode(n.GetMeta().GetId()) {
 		recent := s.now.Sub(t.GetStatus().GetSince().AsTime()) < loopTime
 		if t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_REJECTED && recent || lifecycle.Wanted(t) {

@@ -1,4 +1,4 @@
-package explain
+package condition
 
 import (
 	"fmt"
@@ -10,7 +10,7 @@ import (
 
 // dependencyRemedy returns what a user can do if the task t of a new service waits for another
 // service.
-func (s sources) dependencyRemedy(t *warrenv1.Task, why *warrenv1.Reason) string {
+func (s Judge) dependencyRemedy(t *warrenv1.Task, why *warrenv1.Reason) string {
 	name := why.GetDependency().GetService()
 	other, remove := s.ServiceByName(name), fmt.Sprintf("do not wait for it: `warrenctl service update %s --depends-on-rm %s`", t.GetServiceName(), name)
 	switch {

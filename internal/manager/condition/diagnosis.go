@@ -1,4 +1,4 @@
-package explain
+package condition
 
 import (
 	"cmp"
@@ -23,7 +23,7 @@ const (
 
 // diagnose returns why a task does not run or does not receive connections, and whether this is a
 // problem. It examines only the task itself. Other functions find out why a task is not replaced.
-func (s sources) diagnose(t *warrenv1.Task) (c cause, wrong bool) {
+func (s Judge) diagnose(t *warrenv1.Task) (c cause, wrong bool) {
 	status := t.GetStatus()
 	health := status.GetHealth()
 	switch {
@@ -46,13 +46,20 @@ func (s sources) diagnose(t *warrenv1.Task) (c cause, wrong bool) {
 	case killedChild(t, s.now) != nil:
 		return s.lostProcess(t, killedChild(t, s.now)), true
 	case slot.Serving(t):
+		if last := lastExit(t); status.GetExit().GetOomKilled() && s.now.Sub(last.GetAt().AsTime()) < loopTime {
+			c = s.exitedCause(t)
+			c.message = "runs again, but was killed at " + s.Time(last.GetAt()) + ": " + c.message
+			return c, true
+		}
 		return cause{}, false
 	}
 	c = s.newCause(t)
 	switch why := reason.Of(status); {
 	case health.GetState() == warrenv1.HealthState_HEALTH_STATE_STARTING && health.GetOutput() != "":
-		return s.unhealthy(t, reason.OfHealth(health), "has not passed a health check yet: "+firstLine(health.GetOutput())), true
+		c = s.unhealthy(t, reason.OfHealth(health), "has not passed a health check yet: "+firstLine(health.GetOutput()))
+		c.starting = true
 	case why.GetCode() == warrenv1.ReasonCode_REASON_CODE_NOT_LISTENING:
+		c.starting = true
 		c.rank, c.key, c.message, c.remedy = notListening, status.GetMessage(), status.GetMessage(), s.remedy(t, why)
 	default:
 		c.rank, c.key, c.message = inProgress, "not serving", cmp.Or(status.GetMessage(), "runs, but does not take connections yet")
@@ -61,23 +68,23 @@ func (s sources) diagnose(t *warrenv1.Task) (c cause, wrong bool) {
 }
 
 // outputCause returns why the log driver of a task cannot send the output, and whether this is so.
-func (s sources) outputCause(t *warrenv1.Task) (c cause, wrong bool) {
+func (s Judge) outputCause(t *warrenv1.Task) (c cause, wrong bool) {
 	if t.GetStatus().GetLogError() == "" {
 		return c, false
 	}
 	c = s.newCause(t)
 	c.rank, c.key, c.message = surroundings, "log driver", t.GetStatus().GetLogError()
-	c.remedy = fmt.Sprintf("check that the receiver runs and that node %s can reach it, or correct the options: `warrenctl service update %s --log-opt`; meanwhile, `warrenctl logs %[2]s` shows the output", s.nodeName(t.GetNodeId()), t.GetServiceName())
+	c.remedy = fmt.Sprintf("check that the receiver runs and that node %s can reach it, or correct the options: `warrenctl service update %s --log-opt`; meanwhile, `warrenctl logs %[2]s` shows the output", s.NodeName(t.GetNodeId()), t.GetServiceName())
 	return c, true
 }
 
 // newCause returns a cause that concerns only this task. The caller sets the rank and the message.
-func (s sources) newCause(t *warrenv1.Task) cause {
-	return cause{objects: []string{s.taskName(t)}, noun: "task", at: t.GetStatus().GetSince().AsTime().UnixNano()}
+func (s Judge) newCause(t *warrenv1.Task) cause {
+	return cause{objects: []string{s.TaskName(t)}, noun: "task", at: t.GetStatus().GetSince().AsTime().UnixNano()}
 }
 
 // pendingCause returns why a task has no node.
-func (s sources) pendingCause(t *warrenv1.Task) cause {
+func (s Judge) pendingCause(t *warrenv1.Task) cause {
 	c, text := s.newCause(t), t.GetStatus().GetMessage()
 	if text == "" {
 		c.rank, c.key, c.message = inProgress, "pending", "waits to be given a node"
@@ -94,8 +101,8 @@ func (s sources) pendingCause(t *warrenv1.Task) cause {
 
 // nodeAway reports whether a task's node is down or not connected. If so, it also returns this as
 // the cause.
-func (s sources) nodeAway(t *warrenv1.Task) (c cause, away bool) {
-	n, name := s.Node(t.GetNodeId()), s.nodeName(t.GetNodeId())
+func (s Judge) nodeAway(t *warrenv1.Task) (c cause, away bool) {
+	n, name := s.Node(t.GetNodeId()), s.NodeName(t.GetNodeId())
 	c = s.newCause(t)
 	switch n.GetStatus().GetState() {
 	case warrenv1.NodeState_NODE_STATE_DOWN:
@@ -128,7 +135,7 @@ func (s sources) nodeAway(t *warrenv1.Task) (c cause, away bool) {
 }
 
 // startingCause returns why a task that has a node does not run yet.
-func (s sources) startingCause(t *warrenv1.Task) cause {
+func (s Judge) startingCause(t *warrenv1.Task) cause {
 	status := t.GetStatus()
 	why := reason.Of(status)
 	switch {
@@ -154,7 +161,7 @@ func (s sources) startingCause(t *warrenv1.Task) cause {
 
 // withheldSecret returns the name of a secret that the task uses but that is only for the managers, or
 // "". During an upgrade, a manager of an older version can accept such a service.
-func (s sources) withheldSecret(t *warrenv1.Task) string {
+func (s Judge) withheldSecret(t *warrenv1.Task) string {
 	for _, u := range s.Revision(t.GetServiceId(), t.GetRevision()).GetTask().GetContainer().GetSecrets() {
 		if s.Secret(specs.SecretID(u.GetKind(), u.GetName())).GetSpec().GetForBackups() {
 			return u.GetName()
@@ -164,7 +171,7 @@ func (s sources) withheldSecret(t *warrenv1.Task) string {
 }
 
 // endedCause returns why a task has ended, and reports whether this is a problem.
-func (s sources) endedCause(t *warrenv1.Task) (c cause, wrong bool) {
+func (s Judge) endedCause(t *warrenv1.Task) (c cause, wrong bool) {
 	c = s.newCause(t)
 	status := t.GetStatus()
 	switch status.GetState() {
@@ -207,7 +214,7 @@ var startFailures = map[warrenv1.ReasonCode]rank{
 }
 
 // notStarted returns why a node cannot start a task.
-func (s sources) notStarted(t *warrenv1.Task, why *warrenv1.Reason) cause {
+func (s Judge) notStarted(t *warrenv1.Task, why *warrenv1.Reason) cause {
 	c := s.newCause(t)
 	c.rank = cmp.Or(startFailures[why.GetCode()], startFailure)
 	text := firstLine(reason.Text(why))
@@ -222,7 +229,7 @@ func (s sources) notStarted(t *warrenv1.Task, why *warrenv1.Reason) cause {
 }
 
 // exitedCause returns the cause for a task whose program has ended.
-func (s sources) exitedCause(t *warrenv1.Task) cause {
+func (s Judge) exitedCause(t *warrenv1.Task) cause {
 	status := t.GetStatus()
 	if why := killedAsUnhealthy(t); why != nil {
 		return s.unhealthy(t, why, "became unhealthy and was restarted"+reasonSuffix(firstLine(why.GetText())))
@@ -262,7 +269,7 @@ func failedHook(t *warrenv1.Task) *warrenv1.Reason {
 	return why
 }
 
-func (s sources) unhealthy(t *warrenv1.Task, why *warrenv1.Reason, message string) cause {
+func (s Judge) unhealthy(t *warrenv1.Task, why *warrenv1.Reason, message string) cause {
 	c := s.newCause(t)
 	c.rank, c.key, c.message, c.remedy = unhealthy, "unhealthy", message, s.remedy(t, why)
 	return c
@@ -299,9 +306,9 @@ func killedChild(t *warrenv1.Task, now time.Time) *warrenv1.Incident {
 
 // lostProcess returns the cause for a task whose program still runs after the kernel has killed
 // other processes of the task.
-func (s sources) lostProcess(t *warrenv1.Task, killed *warrenv1.Incident) cause {
+func (s Judge) lostProcess(t *warrenv1.Task, killed *warrenv1.Incident) cause {
 	c := s.newCause(t)
-	c.rank, c.key, c.message = outOfMemory, "lost a process", "runs, but lost a process at "+s.at(killed.GetAt())+reasonSuffix(firstLine(killed.GetMessage()))
+	c.rank, c.key, c.message = outOfMemory, "lost a process", "runs, but lost a process at "+s.Time(killed.GetAt())+reasonSuffix(firstLine(killed.GetMessage()))
 	c.remedy = s.remedy(t, &warrenv1.Reason{Code: warrenv1.ReasonCode_REASON_CODE_OUT_OF_MEMORY})
 	return c
 }
@@ -315,4 +322,14 @@ func looping(t *warrenv1.Task, now time.Time) bool {
 		}
 	}
 	return exits >= loopExits
+}
+
+// lastExit returns the incident in which a task's program last ended, or nil.
+func lastExit(t *warrenv1.Task) *warrenv1.Incident {
+	for _, i := range slices.Backward(t.GetStatus().GetIncidents()) {
+		if i.GetKind() == warrenv1.IncidentKind_INCIDENT_KIND_EXIT {
+			return i
+		}
+	}
+	return nil
 }

@@ -1,4 +1,4 @@
-package explain
+package condition
 
 import (
 	"github.com/cuemby/warren/internal/reason"
@@ -7,7 +7,7 @@ import (
 )
 
 // autoUpdateCauses adds what delays or prevents the automatic updates of a service.
-func (s sources) autoUpdateCauses(all *causes, service *warrenv1.Service) {
+func (s Judge) autoUpdateCauses(all *causes, service *warrenv1.Service) {
 	for _, o := range specs.UpdateObstacles(service) {
 		c := cause{rank: inProgress, key: o.GetCode().String()}
 		if o.GetAlertAt() != nil {

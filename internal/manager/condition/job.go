@@ -1,4 +1,4 @@
-package explain
+package condition
 
 import (
 	"fmt"
@@ -35,7 +35,7 @@ func actualOfJob(job *warrenv1.Service, p *warrenv1.ServiceProgress) string {
 }
 
 // jobCauses adds the reasons why the current run of a job has failed, or is not complete yet.
-func (s sources) jobCauses(all *causes, job *warrenv1.Service, slots []slot.Slot) {
+func (s Judge) jobCauses(all *causes, job *warrenv1.Service, slots []slot.Slot) {
 	run, name := job.GetJob(), job.GetSpec().GetName()
 	if run.GetRevision() != job.GetRevision() {
 		run = nil
@@ -51,11 +51,11 @@ func (s sources) jobCauses(all *causes, job *warrenv1.Service, slots []slot.Slot
 		if run.GetFailed() == 0 {
 			all.add(cause{rank: intended, key: "job", message: "the job " + run.GetMessage(), remedy: fmt.Sprintf("give it more time: `warrenctl service update %s --job-timeout`; then %s", name, again)})
 		} else {
-			all.add(cause{rank: inProgress, key: "job", message: fmt.Sprintf("the job failed with exit code %d at %s", run.GetExitCode(), s.at(run.GetEndedAt())), remedy: "correct what failed, and " + again})
+			all.add(cause{rank: inProgress, key: "job", message: fmt.Sprintf("the job failed with exit code %d at %s", run.GetExitCode(), s.Time(run.GetEndedAt())), remedy: "correct what failed, and " + again})
 		}
 		return
 	case warrenv1.JobState_JOB_STATE_STOPPED:
-		all.add(cause{rank: intended, key: "job", message: "was " + run.GetMessage() + " at " + s.at(run.GetEndedAt()), remedy: again})
+		all.add(cause{rank: intended, key: "job", message: "was " + run.GetMessage() + " at " + s.Time(run.GetEndedAt()), remedy: again})
 		return
 	}
 	switch {
@@ -67,7 +67,7 @@ func (s sources) jobCauses(all *causes, job *warrenv1.Service, slots []slot.Slot
 }
 
 // jobSlotCauses adds the problems of one slot of a job's current run.
-func (s sources) jobSlotCauses(all *causes, job *warrenv1.Service, in *slot.Slot) {
+func (s Judge) jobSlotCauses(all *causes, job *warrenv1.Service, in *slot.Slot) {
 	for _, t := range in.Live {
 		if t.GetRevision() != job.GetRevision() {
 			continue

@@ -1,16 +1,16 @@
-package explain
+package condition
 
 import (
 	"fmt"
 
-	"github.com/cuemby/warren/internal/manager/planning"
+	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // waitCause returns why a rollout that is in progress replaces no task now, and whether this is so.
-func (s sources) waitCause(service *warrenv1.Service) (c cause, waits bool) {
+func (s Judge) waitCause(service *warrenv1.Service) (c cause, waits bool) {
 	r, name := service.GetRollout(), service.GetSpec().GetName()
 	if r.GetState() != warrenv1.RolloutState_ROLLOUT_STATE_RUNNING {
 		return c, false
@@ -35,7 +35,7 @@ func (s sources) waitCause(service *warrenv1.Service) (c cause, waits bool) {
 
 // failureRemedy returns what a user can do after a rollout has failed because of a migration, another
 // dependency, or web requests. It returns an empty string after other failures.
-func (s sources) failureRemedy(service *warrenv1.Service, runsToEnd bool) string {
+func (s Judge) failureRemedy(service *warrenv1.Service, runsToEnd bool) string {
 	r, name := service.GetRollout(), service.GetSpec().GetName()
 	again, anyway := "repeat the update", "repeat it with"
 	if service.GetSpec().GetLabels()[specs.StackLabel] != "" {
@@ -80,7 +80,7 @@ func runAgain(service *warrenv1.Service) string {
 }
 
 // heldCause returns the cause for a task that starts only when the task that it replaces has stopped.
-func (s sources) heldCause(t *warrenv1.Task) cause {
+func (s Judge) heldCause(t *warrenv1.Task) cause {
 	c := s.newCause(t)
 	c.rank, c.key, c.message = inProgress, "held", "is being prepared before the old task stops"+reasonSuffix(t.GetStatus().GetMessage())
 	if t.GetStatus().GetPrepared() {
@@ -91,15 +91,15 @@ func (s sources) heldCause(t *warrenv1.Task) cause {
 
 // drainWait returns the cause for a task that stays on a drained node, because other tasks of its service
 // are unavailable, and whether this is so.
-func (s sources) drainWait(t *warrenv1.Task) (c cause, waits bool) {
+func (s Judge) drainWait(t *warrenv1.Task) (c cause, waits bool) {
 	service := s.Service(t.GetServiceId())
-	missing := planning.DrainWaitsFor(s.Snapshot, service, t)
+	missing := slot.DrainWaitsFor(s.Snapshot, service, t)
 	if len(missing) == 0 {
 		return c, false
 	}
 	c = s.newCause(t)
 	c.rank, c.key = rolloutHeld, service.GetMeta().GetId()
-	c.message = "is not stopped while " + s.taskName(missing[0]) + " is unavailable"
-	c.remedy = fmt.Sprintf("see `warrenctl why %s`; or stop it anyway: `warrenctl node stop-tasks %s`", t.GetServiceName(), s.nodeName(t.GetNodeId()))
+	c.message = "is not stopped while " + s.TaskName(missing[0]) + " is unavailable"
+	c.remedy = fmt.Sprintf("see `warrenctl why %s`; or stop it anyway: `warrenctl node stop-tasks %s`", t.GetServiceName(), s.NodeName(t.GetNodeId()))
 	return c, true
 }

@@ -1,30 +1,26 @@
-package explain
+package condition
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/slot"
-	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// Task explains why a task does not run, or why it is being stopped, and lists what happened to it.
-func Task(at state.Snapshot, t *warrenv1.Task, events []*warrenv1.Event, now time.Time) *warrenv1.ExplainResponse {
-	s := sources{at, events, now}
+// ExplainTask explains why a task does not run, or why it is being stopped.
+func (s Judge) ExplainTask(t *warrenv1.Task) *warrenv1.ExplainResponse {
 	return &warrenv1.ExplainResponse{
-		Object: warrenv1.EventObject_EVENT_OBJECT_TASK, Id: t.GetMeta().GetId(), Name: s.taskName(t),
+		Object: warrenv1.EventObject_EVENT_OBJECT_TASK, Id: t.GetMeta().GetId(), Name: s.TaskName(t),
 		Wanted: s.wantedOfTask(t), Actual: s.actualOfTask(t),
-		Causes:     s.taskCauses(t).listFor(s.Service(t.GetServiceId())),
-		Happenings: s.taskHistory(t),
+		Causes: s.taskCauses(t).listFor(s.Service(t.GetServiceId())),
 	}
 }
 
-func (s sources) wantedOfTask(t *warrenv1.Task) string {
+func (s Judge) wantedOfTask(t *warrenv1.Task) string {
 	what := fmt.Sprintf("%s of %s, revision %d", t.GetServiceName(),
 		texts.ShortDigests(s.Revision(t.GetServiceId(), t.GetRevision()).GetTask().GetContainer().GetImage()), t.GetRevision())
 	switch t.GetDesired() {
@@ -36,11 +32,11 @@ func (s sources) wantedOfTask(t *warrenv1.Task) string {
 	return "to be stopped: " + what
 }
 
-func (s sources) actualOfTask(t *warrenv1.Task) string {
+func (s Judge) actualOfTask(t *warrenv1.Task) string {
 	status := t.GetStatus()
 	text := word(status.GetState().String(), "TASK_STATE_")
 	if t.GetNodeId() != "" {
-		text += " on node " + s.nodeName(t.GetNodeId())
+		text += " on node " + s.NodeName(t.GetNodeId())
 	}
 	text += s.since(status.GetSince())
 	if status.GetAttempt() > 1 {
@@ -59,7 +55,7 @@ func (s sources) actualOfTask(t *warrenv1.Task) string {
 }
 
 // taskCauses returns why a task does not run, or why it is being stopped.
-func (s sources) taskCauses(t *warrenv1.Task) causes {
+func (s Judge) taskCauses(t *warrenv1.Task) causes {
 	var all causes
 	add := func(c cause) {
 		c.objects = nil // the cause concerns the explained task itself
@@ -94,7 +90,7 @@ func (s sources) taskCauses(t *warrenv1.Task) causes {
 }
 
 // unwanted returns why the managers stop a task.
-func (s sources) unwanted(t *warrenv1.Task) cause {
+func (s Judge) unwanted(t *warrenv1.Task) cause {
 	c := cause{rank: intended, key: "unwanted"}
 	service := s.Service(t.GetServiceId())
 	n := s.Node(t.GetNodeId())
@@ -109,7 +105,7 @@ func (s sources) unwanted(t *warrenv1.Task) cause {
 	case t.GetRevision() != service.GetRevision():
 		c.message = fmt.Sprintf("its service is at revision %d now%s", service.GetRevision(), by(service.GetWrittenBy()))
 	case n.GetSpec().GetAvailability() == warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN:
-		c.message = fmt.Sprintf("node %s is drained%s", s.nodeName(t.GetNodeId()), by(n.GetWrittenBy()))
+		c.message = fmt.Sprintf("node %s is drained%s", s.NodeName(t.GetNodeId()), by(n.GetWrittenBy()))
 	case t.GetDesired() == warrenv1.DesiredState_DESIRED_STATE_REMOVE && len(in.Live) == 0:
 		c.message = "its service has fewer replicas now, or its placement does not allow the node any more"
 	case len(in.Live) > 0:
@@ -119,7 +115,7 @@ func (s sources) unwanted(t *warrenv1.Task) cause {
 	}
 	if len(in.Live) > 0 && in.Live[0] != t {
 		c.message += fmt.Sprintf("; it is replaced by task %s, %s on node %s", in.Live[0].GetMeta().GetId(),
-			word(in.Live[0].GetStatus().GetState().String(), "TASK_STATE_"), s.nodeName(in.Live[0].GetNodeId()))
+			word(in.Live[0].GetStatus().GetState().String(), "TASK_STATE_"), s.NodeName(in.Live[0].GetNodeId()))
 	}
 	return c
 }

@@ -1,4 +1,4 @@
-package explain
+package condition
 
 import (
 	"fmt"
@@ -49,7 +49,7 @@ const (
 
 // remedy returns what a user can do about a task that does not run or serve, based on the reason.
 // It returns an empty string if there is no remedy.
-func (s sources) remedy(t *warrenv1.Task, why *warrenv1.Reason) string {
+func (s Judge) remedy(t *warrenv1.Task, why *warrenv1.Reason) string {
 	spec := s.Revision(t.GetServiceId(), t.GetRevision()).GetTask()
 	text, program := remedies[why.GetCode()], why.GetHealth().GetMissingProgram()
 	switch {
@@ -69,7 +69,7 @@ func (s sources) remedy(t *warrenv1.Task, why *warrenv1.Reason) string {
 			text = "push {image}, or correct the image of the step in pre_start"
 		}
 	}
-	return strings.NewReplacer("{service}", t.GetServiceName(), "{image}", image, "{registry}", specs.ImageRegistry(image), "{node}", s.nodeName(t.GetNodeId()),
+	return strings.NewReplacer("{service}", t.GetServiceName(), "{image}", image, "{registry}", specs.ImageRegistry(image), "{node}", s.NodeName(t.GetNodeId()),
 		"{hook}", why.GetHook().GetList(),
 		"{probe}", probeFlag(spec.GetHealth()), "{program}", program, "{interpreter}", why.GetStart().GetInterpreter(), "{rollback}", s.orRollBack(t), "{exposed}", exposedPort(t)).Replace(text)
 }
@@ -106,7 +106,7 @@ func interpreterRemedy(interpreter string) string {
 
 // orRollBack returns a text that offers a rollback, or an empty string. A rollback helps only if
 // the task has the service's current revision and the previous revision has not failed.
-func (s sources) orRollBack(t *warrenv1.Task) string {
+func (s Judge) orRollBack(t *warrenv1.Task) string {
 	service := s.Service(t.GetServiceId())
 	previous := s.Revision(t.GetServiceId(), service.GetPreviousRevision())
 	if t.GetRevision() != service.GetRevision() || previous == nil || previous.GetFailure() != "" {
@@ -176,7 +176,7 @@ const maxPlacementRemedies = 2
 
 // placementRemedy returns what a user can do so that a node fits the task t. It returns an empty
 // string if there is no remedy.
-func (s sources) placementRemedy(t *warrenv1.Task, why *warrenv1.Reason) string {
+func (s Judge) placementRemedy(t *warrenv1.Task, why *warrenv1.Reason) string {
 	p := why.GetPlacement()
 	if text, ok := volumeRemedy(p); ok {
 		return strings.ReplaceAll(text, "{service}", t.GetServiceName())
@@ -236,7 +236,7 @@ func volumeRemedy(p *warrenv1.PlacementReason) (text string, ok bool) {
 
 // admittedIfOpen reports whether the placement of a task's service allows at least one of the nodes
 // that accept no tasks now.
-func (s sources) admittedIfOpen(t *warrenv1.Task) bool {
+func (s Judge) admittedIfOpen(t *warrenv1.Task) bool {
 	rules, err := placement.Compile(s.Service(t.GetServiceId()).GetSpec().GetPlacement())
 	if err != nil {
 		return false

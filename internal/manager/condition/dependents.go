@@ -1,0 +1,111 @@
+package condition
+
+import (
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/cuemby/warren/internal/specs"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// OfService returns the condition of a service. If the caller has the service's progress, it passes
+// it as p, and otherwise nil.
+func (s Judge) OfService(service *warrenv1.Service, p *warrenv1.ServiceProgress) *warrenv1.Condition {
+	s.own(service, p)
+	c := proto.CloneOf(s.withDependencies(service))
+	if c.GetState() == Down || c.GetState() == Failed {
+		affect(c, s.affectedServices(s.dependents(service)))
+	}
+	return c
+}
+
+// withDependencies returns the condition of a service without the objects that it affects. The
+// caller must not change the result.
+func (s Judge) withDependencies(service *warrenv1.Service) *warrenv1.Condition {
+	own := s.own(service, nil)
+	if own.GetState() != Working && own.GetState() != Changing || service.GetRemoving() {
+		return own
+	}
+	root := s.BrokenDependency(service)
+	if root == nil {
+		return own
+	}
+	state := Degraded
+	if specs.AwaitsDependencies(service) {
+		state = Down
+	}
+	c := s.dependencyCause(root)
+	return s.condition(state, s.own(root, nil).GetSince().AsTime(), because(c.message, c.remedy))
+}
+
+func (s Judge) dependencyCause(root *warrenv1.Service) cause {
+	name, verb := root.GetSpec().GetName(), "is down"
+	if s.own(root, nil).GetState() == Failed {
+		verb = "has failed"
+	}
+	return cause{
+		rank: otherService, key: "dependency",
+		message: fmt.Sprintf("depends on %s, which %s", name, verb), remedy: "see `warrenctl why " + name + "`",
+	}
+}
+
+// BrokenDependency returns a service that is down or has failed, and that the given service needs,
+// directly or through others. It returns nil if there is none. A service that has started does not
+// need its migrations any more.
+func (s Judge) BrokenDependency(service *warrenv1.Service) *warrenv1.Service {
+	if len(service.GetSpec().GetDependsOn()) == 0 {
+		return nil
+	}
+	seen := map[string]bool{service.GetSpec().GetName(): true}
+	for next := []*warrenv1.Service{service}; len(next) > 0; next = next[1:] {
+		for _, d := range next[0].GetSpec().GetDependsOn() {
+			other := s.ServiceByName(d.GetService())
+			over := d.GetCondition() == warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED &&
+				!specs.AwaitsDependencies(next[0])
+			if other == nil || over || d.GetOptional() || seen[d.GetService()] || !mayName(service, other) {
+				continue
+			}
+			if state := s.own(other, nil).GetState(); state == Down || state == Failed {
+				return other
+			}
+			seen[d.GetService()], next = true, append(next, other)
+		}
+	}
+	return nil
+}
+
+// mayName reports whether the condition of a service may name another service. The users of a stack
+// must not see the services of other stacks.
+func mayName(service, other *warrenv1.Service) bool {
+	return stackOf(service) == "" || stackOf(service) == stackOf(other)
+}
+
+// dependents returns the services that lack a dependency, and depend on the given service, directly
+// or through others.
+func (s Judge) dependents(service *warrenv1.Service) []*warrenv1.Service {
+	all, seen := []*warrenv1.Service{service}, map[*warrenv1.Service]bool{service: true}
+	for i := 0; i < len(all); i++ {
+		for _, other := range s.indexes().dependents[all[i].GetSpec().GetName()] {
+			if !seen[other] && mayName(service, other) && s.BrokenDependency(other) != nil {
+				seen[other], all = true, append(all, other)
+			}
+		}
+	}
+	return all[1:]
+}
+
+// affectedServices returns the names and states of services, each only once.
+func (s Judge) affectedServices(services []*warrenv1.Service) (objects []*warrenv1.AffectedObject) {
+	seen := map[*warrenv1.Service]bool{nil: true}
+	for _, service := range services {
+		if !seen[service] {
+			seen[service] = true
+			objects = append(objects, &warrenv1.AffectedObject{
+				Object: warrenv1.EventObject_EVENT_OBJECT_SERVICE, Name: service.GetSpec().GetName(),
+				State: s.withDependencies(service).GetState(),
+			})
+		}
+	}
+	return objects
+}

@@ -1,0 +1,91 @@
+package condition
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/cuemby/warren/internal/lifecycle"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// maxQuoteBytes limits the text that one line quotes from a program or a node.
+const maxQuoteBytes = 300
+
+// NodeName returns a node's hostname, or its id if the hostname is unknown.
+func (s Judge) NodeName(id string) string {
+	return cmp.Or(s.Hostname(id), id)
+}
+
+// TaskName returns a task's name, such as web.3.
+func (s Judge) TaskName(t *warrenv1.Task) string {
+	return lifecycle.Name(t, s.NodeName(t.GetNodeId()))
+}
+
+// Time returns a time as text. It omits the date if the date is today.
+func (s Judge) Time(t *timestamppb.Timestamp) string {
+	when := t.AsTime().UTC()
+	if when.Format(time.DateOnly) == s.now.UTC().Format(time.DateOnly) {
+		return when.Format("15:04:05 UTC")
+	}
+	return when.Format("2006-01-02 15:04:05 UTC")
+}
+
+// since(time) returns " since TIME", or an empty string if the time is unknown.
+func (s Judge) since(t *timestamppb.Timestamp) string {
+	if t == nil {
+		return ""
+	}
+	return " since " + s.Time(t)
+}
+
+// word converts the name of an enum value to a word, such as TASK_STATE_RUNNING to running.
+func word(value, prefix string) string {
+	return strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(value, prefix)), "_", "-")
+}
+
+func plural(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+// firstLine returns the first line of a text, without empty lines before it.
+func firstLine(text string) string {
+	line, _, _ := strings.Cut(strings.TrimSpace(text), "\n")
+	return bounded(line)
+}
+
+// lastLine returns the last line of a text, without empty lines after it.
+func lastLine(text string) string {
+	text = strings.TrimSpace(text)
+	return bounded(text[strings.LastIndexByte(text, '\n')+1:])
+}
+
+func bounded(line string) string {
+	line = strings.TrimSpace(line)
+	if len(line) > maxQuoteBytes {
+		line = strings.ToValidUTF8(line[:maxQuoteBytes], "") + "…"
+	}
+	return line
+}
+
+// reasonSuffix returns ": TEXT", or an empty string if there is no text.
+func reasonSuffix(text string) string {
+	if text == "" {
+		return ""
+	}
+	return ": " + text
+}
+
+// by(user) returns " by USER", or an empty string if the user is unknown.
+func by(who string) string {
+	if who == "" {
+		return ""
+	}
+	return " by " + who
+}
