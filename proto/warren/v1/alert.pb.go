@@ -89,6 +89,388 @@ func (AlertKind) EnumDescriptor() ([]byte, []int) {
 	return file_warren_v1_alert_proto_rawDescGZIP(), []int{0}
 }
 
+type ListAlertsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAlertsRequest) Reset() {
+	*x = ListAlertsRequest{}
+	mi := &file_warren_v1_alert_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAlertsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAlertsRequest) ProtoMessage() {}
+
+func (x *ListAlertsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_alert_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAlertsRequest.ProtoReflect.Descriptor instead.
+func (*ListAlertsRequest) Descriptor() ([]byte, []int) {
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{0}
+}
+
+type ListAlertsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The problems that exist now, the worst first. At most 1,000.
+	Alerts        []*Alert              `protobuf:"bytes,1,rep,name=alerts,proto3" json:"alerts,omitempty"`
+	Receivers     []*AlertReceiverEntry `protobuf:"bytes,2,rep,name=receivers,proto3" json:"receivers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAlertsResponse) Reset() {
+	*x = ListAlertsResponse{}
+	mi := &file_warren_v1_alert_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAlertsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAlertsResponse) ProtoMessage() {}
+
+func (x *ListAlertsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_alert_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAlertsResponse.ProtoReflect.Descriptor instead.
+func (*ListAlertsResponse) Descriptor() ([]byte, []int) {
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ListAlertsResponse) GetAlerts() []*Alert {
+	if x != nil {
+		return x.Alerts
+	}
+	return nil
+}
+
+func (x *ListAlertsResponse) GetReceivers() []*AlertReceiverEntry {
+	if x != nil {
+		return x.Receivers
+	}
+	return nil
+}
+
+type CreateAlertReceiverRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Leave `receiver.secret` empty: the managers choose the name of the secret.
+	Receiver *AlertReceiver `protobuf:"bytes,1,opt,name=receiver,proto3" json:"receiver,omitempty"`
+	// The URL, the key for PagerDuty, or the password at the SMTP server. Nobody can read it again.
+	// Empty only for e-mail without a login.
+	Value         []byte `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateAlertReceiverRequest) Reset() {
+	*x = CreateAlertReceiverRequest{}
+	mi := &file_warren_v1_alert_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateAlertReceiverRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateAlertReceiverRequest) ProtoMessage() {}
+
+func (x *CreateAlertReceiverRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_alert_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateAlertReceiverRequest.ProtoReflect.Descriptor instead.
+func (*CreateAlertReceiverRequest) Descriptor() ([]byte, []int) {
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *CreateAlertReceiverRequest) GetReceiver() *AlertReceiver {
+	if x != nil {
+		return x.Receiver
+	}
+	return nil
+}
+
+func (x *CreateAlertReceiverRequest) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+type CreateAlertReceiverResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Receiver      *AlertReceiver         `protobuf:"bytes,1,opt,name=receiver,proto3" json:"receiver,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateAlertReceiverResponse) Reset() {
+	*x = CreateAlertReceiverResponse{}
+	mi := &file_warren_v1_alert_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateAlertReceiverResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateAlertReceiverResponse) ProtoMessage() {}
+
+func (x *CreateAlertReceiverResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_alert_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateAlertReceiverResponse.ProtoReflect.Descriptor instead.
+func (*CreateAlertReceiverResponse) Descriptor() ([]byte, []int) {
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *CreateAlertReceiverResponse) GetReceiver() *AlertReceiver {
+	if x != nil {
+		return x.Receiver
+	}
+	return nil
+}
+
+type UpdateAlertReceiverRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The new value of AlertReceiver.paused. Unset: the value stays.
+	Paused        *bool `protobuf:"varint,2,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateAlertReceiverRequest) Reset() {
+	*x = UpdateAlertReceiverRequest{}
+	mi := &file_warren_v1_alert_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateAlertReceiverRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateAlertReceiverRequest) ProtoMessage() {}
+
+func (x *UpdateAlertReceiverRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_alert_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateAlertReceiverRequest.ProtoReflect.Descriptor instead.
+func (*UpdateAlertReceiverRequest) Descriptor() ([]byte, []int) {
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *UpdateAlertReceiverRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UpdateAlertReceiverRequest) GetPaused() bool {
+	if x != nil && x.Paused != nil {
+		return *x.Paused
+	}
+	return false
+}
+
+type UpdateAlertReceiverResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Receiver      *AlertReceiver         `protobuf:"bytes,1,opt,name=receiver,proto3" json:"receiver,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateAlertReceiverResponse) Reset() {
+	*x = UpdateAlertReceiverResponse{}
+	mi := &file_warren_v1_alert_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateAlertReceiverResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateAlertReceiverResponse) ProtoMessage() {}
+
+func (x *UpdateAlertReceiverResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_alert_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateAlertReceiverResponse.ProtoReflect.Descriptor instead.
+func (*UpdateAlertReceiverResponse) Descriptor() ([]byte, []int) {
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *UpdateAlertReceiverResponse) GetReceiver() *AlertReceiver {
+	if x != nil {
+		return x.Receiver
+	}
+	return nil
+}
+
+type DeleteAlertReceiverRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteAlertReceiverRequest) Reset() {
+	*x = DeleteAlertReceiverRequest{}
+	mi := &file_warren_v1_alert_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteAlertReceiverRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteAlertReceiverRequest) ProtoMessage() {}
+
+func (x *DeleteAlertReceiverRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_alert_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteAlertReceiverRequest.ProtoReflect.Descriptor instead.
+func (*DeleteAlertReceiverRequest) Descriptor() ([]byte, []int) {
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *DeleteAlertReceiverRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type DeleteAlertReceiverResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The names of the services and of the schedules that still name the receiver.
+	Services      []string `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`
+	Schedules     []string `protobuf:"bytes,2,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteAlertReceiverResponse) Reset() {
+	*x = DeleteAlertReceiverResponse{}
+	mi := &file_warren_v1_alert_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteAlertReceiverResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteAlertReceiverResponse) ProtoMessage() {}
+
+func (x *DeleteAlertReceiverResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_alert_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteAlertReceiverResponse.ProtoReflect.Descriptor instead.
+func (*DeleteAlertReceiverResponse) Descriptor() ([]byte, []int) {
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *DeleteAlertReceiverResponse) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+func (x *DeleteAlertReceiverResponse) GetSchedules() []string {
+	if x != nil {
+		return x.Schedules
+	}
+	return nil
+}
+
 type TestAlertRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of a receiver.
@@ -99,7 +481,7 @@ type TestAlertRequest struct {
 
 func (x *TestAlertRequest) Reset() {
 	*x = TestAlertRequest{}
-	mi := &file_warren_v1_alert_proto_msgTypes[0]
+	mi := &file_warren_v1_alert_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -111,7 +493,7 @@ func (x *TestAlertRequest) String() string {
 func (*TestAlertRequest) ProtoMessage() {}
 
 func (x *TestAlertRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_alert_proto_msgTypes[0]
+	mi := &file_warren_v1_alert_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -124,7 +506,7 @@ func (x *TestAlertRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestAlertRequest.ProtoReflect.Descriptor instead.
 func (*TestAlertRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_alert_proto_rawDescGZIP(), []int{0}
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TestAlertRequest) GetName() string {
@@ -145,7 +527,7 @@ type TestAlertResponse struct {
 
 func (x *TestAlertResponse) Reset() {
 	*x = TestAlertResponse{}
-	mi := &file_warren_v1_alert_proto_msgTypes[1]
+	mi := &file_warren_v1_alert_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -157,7 +539,7 @@ func (x *TestAlertResponse) String() string {
 func (*TestAlertResponse) ProtoMessage() {}
 
 func (x *TestAlertResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_alert_proto_msgTypes[1]
+	mi := &file_warren_v1_alert_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -170,7 +552,7 @@ func (x *TestAlertResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestAlertResponse.ProtoReflect.Descriptor instead.
 func (*TestAlertResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_alert_proto_rawDescGZIP(), []int{1}
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TestAlertResponse) GetProblems() uint32 {
@@ -199,7 +581,7 @@ type AlertReceiver struct {
 
 func (x *AlertReceiver) Reset() {
 	*x = AlertReceiver{}
-	mi := &file_warren_v1_alert_proto_msgTypes[2]
+	mi := &file_warren_v1_alert_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -211,7 +593,7 @@ func (x *AlertReceiver) String() string {
 func (*AlertReceiver) ProtoMessage() {}
 
 func (x *AlertReceiver) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_alert_proto_msgTypes[2]
+	mi := &file_warren_v1_alert_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -224,7 +606,7 @@ func (x *AlertReceiver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlertReceiver.ProtoReflect.Descriptor instead.
 func (*AlertReceiver) Descriptor() ([]byte, []int) {
-	return file_warren_v1_alert_proto_rawDescGZIP(), []int{2}
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AlertReceiver) GetName() string {
@@ -284,7 +666,7 @@ type AlertEmail struct {
 
 func (x *AlertEmail) Reset() {
 	*x = AlertEmail{}
-	mi := &file_warren_v1_alert_proto_msgTypes[3]
+	mi := &file_warren_v1_alert_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -296,7 +678,7 @@ func (x *AlertEmail) String() string {
 func (*AlertEmail) ProtoMessage() {}
 
 func (x *AlertEmail) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_alert_proto_msgTypes[3]
+	mi := &file_warren_v1_alert_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -309,7 +691,7 @@ func (x *AlertEmail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlertEmail.ProtoReflect.Descriptor instead.
 func (*AlertEmail) Descriptor() ([]byte, []int) {
-	return file_warren_v1_alert_proto_rawDescGZIP(), []int{3}
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AlertEmail) GetTo() string {
@@ -354,7 +736,7 @@ type AlertReceiverEntry struct {
 
 func (x *AlertReceiverEntry) Reset() {
 	*x = AlertReceiverEntry{}
-	mi := &file_warren_v1_alert_proto_msgTypes[4]
+	mi := &file_warren_v1_alert_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -366,7 +748,7 @@ func (x *AlertReceiverEntry) String() string {
 func (*AlertReceiverEntry) ProtoMessage() {}
 
 func (x *AlertReceiverEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_alert_proto_msgTypes[4]
+	mi := &file_warren_v1_alert_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -379,7 +761,7 @@ func (x *AlertReceiverEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlertReceiverEntry.ProtoReflect.Descriptor instead.
 func (*AlertReceiverEntry) Descriptor() ([]byte, []int) {
-	return file_warren_v1_alert_proto_rawDescGZIP(), []int{4}
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AlertReceiverEntry) GetReceiver() *AlertReceiver {
@@ -418,7 +800,7 @@ type AlertState struct {
 
 func (x *AlertState) Reset() {
 	*x = AlertState{}
-	mi := &file_warren_v1_alert_proto_msgTypes[5]
+	mi := &file_warren_v1_alert_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -430,7 +812,7 @@ func (x *AlertState) String() string {
 func (*AlertState) ProtoMessage() {}
 
 func (x *AlertState) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_alert_proto_msgTypes[5]
+	mi := &file_warren_v1_alert_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -443,7 +825,7 @@ func (x *AlertState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlertState.ProtoReflect.Descriptor instead.
 func (*AlertState) Descriptor() ([]byte, []int) {
-	return file_warren_v1_alert_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AlertState) GetAlerts() []*Alert {
@@ -485,22 +867,32 @@ type Alert struct {
 	// Since when the problem has not been seen. It counts as solved after a minute, because a program
 	// that crashes again and again seems to run in between.
 	AbsentSince *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=absent_since,json=absentSince,proto3" json:"absent_since,omitempty"`
-	// What a person can do. Empty: the same as what Explain returns for the object.
+	// What a person can do. Can be empty.
 	Remedy string `protobuf:"bytes,10,opt,name=remedy,proto3" json:"remedy,omitempty"`
-	// The command that shows more. Empty: `warrenctl why`.
+	// The command that shows more. Empty in stored alerts: `warrenctl why`.
 	Command string `protobuf:"bytes,13,opt,name=command,proto3" json:"command,omitempty"`
 	// The problem is solved because its object was removed.
 	Removed bool `protobuf:"varint,11,opt,name=removed,proto3" json:"removed,omitempty"`
 	// The names of the receivers that the service or the schedule names. Empty: all receivers without
 	// only_named.
-	Receivers     []string `protobuf:"bytes,12,rep,name=receivers,proto3" json:"receivers,omitempty"`
+	Receivers []string `protobuf:"bytes,12,rep,name=receivers,proto3" json:"receivers,omitempty"`
+	// The condition of the object: degraded, down or failed. Unspecified if the problem does not affect
+	// the condition, such as a certificate that expires soon.
+	State ConditionState `protobuf:"varint,14,opt,name=state,proto3,enum=warren.v1.ConditionState" json:"state,omitempty"`
+	// The objects that are down or degraded because of the problem, as in Condition.affected. `problem`
+	// names them too.
+	Affected      []*AffectedObject `protobuf:"bytes,15,rep,name=affected,proto3" json:"affected,omitempty"`
+	AffectedCount uint32            `protobuf:"varint,16,opt,name=affected_count,json=affectedCount,proto3" json:"affected_count,omitempty"`
+	// The receivers in `pending` whose latest message says that the problem exists. They must get a
+	// message when it is solved.
+	Informed      []string `protobuf:"bytes,17,rep,name=informed,proto3" json:"informed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_warren_v1_alert_proto_msgTypes[6]
+	mi := &file_warren_v1_alert_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -512,7 +904,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_alert_proto_msgTypes[6]
+	mi := &file_warren_v1_alert_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -525,7 +917,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_warren_v1_alert_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Alert) GetKey() string {
@@ -619,6 +1011,34 @@ func (x *Alert) GetReceivers() []string {
 	return nil
 }
 
+func (x *Alert) GetState() ConditionState {
+	if x != nil {
+		return x.State
+	}
+	return ConditionState_CONDITION_STATE_UNSPECIFIED
+}
+
+func (x *Alert) GetAffected() []*AffectedObject {
+	if x != nil {
+		return x.Affected
+	}
+	return nil
+}
+
+func (x *Alert) GetAffectedCount() uint32 {
+	if x != nil {
+		return x.AffectedCount
+	}
+	return 0
+}
+
+func (x *Alert) GetInformed() []string {
+	if x != nil {
+		return x.Informed
+	}
+	return nil
+}
+
 // The latest attempt to send a message to a receiver.
 type AlertDelivery struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -634,7 +1054,7 @@ type AlertDelivery struct {
 
 func (x *AlertDelivery) Reset() {
 	*x = AlertDelivery{}
-	mi := &file_warren_v1_alert_proto_msgTypes[7]
+	mi := &file_warren_v1_alert_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -646,7 +1066,7 @@ func (x *AlertDelivery) String() string {
 func (*AlertDelivery) ProtoMessage() {}
 
 func (x *AlertDelivery) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_alert_proto_msgTypes[7]
+	mi := &file_warren_v1_alert_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -659,7 +1079,7 @@ func (x *AlertDelivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlertDelivery.ProtoReflect.Descriptor instead.
 func (*AlertDelivery) Descriptor() ([]byte, []int) {
-	return file_warren_v1_alert_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AlertDelivery) GetReceiver() string {
@@ -694,7 +1114,27 @@ var File_warren_v1_alert_proto protoreflect.FileDescriptor
 
 const file_warren_v1_alert_proto_rawDesc = "" +
 	"\n" +
-	"\x15warren/v1/alert.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x15warren/v1/event.proto\"1\n" +
+	"\x15warren/v1/alert.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/condition.proto\x1a\x15warren/v1/event.proto\"\x13\n" +
+	"\x11ListAlertsRequest\"{\n" +
+	"\x12ListAlertsResponse\x12(\n" +
+	"\x06alerts\x18\x01 \x03(\v2\x10.warren.v1.AlertR\x06alerts\x12;\n" +
+	"\treceivers\x18\x02 \x03(\v2\x1d.warren.v1.AlertReceiverEntryR\treceivers\"}\n" +
+	"\x1aCreateAlertReceiverRequest\x12<\n" +
+	"\breceiver\x18\x01 \x01(\v2\x18.warren.v1.AlertReceiverB\x06\xbaH\x03\xc8\x01\x01R\breceiver\x12!\n" +
+	"\x05value\x18\x02 \x01(\fB\v\xbaH\x05z\x03\x18\x80@\x80\x01\x01R\x05value\"S\n" +
+	"\x1bCreateAlertReceiverResponse\x124\n" +
+	"\breceiver\x18\x01 \x01(\v2\x18.warren.v1.AlertReceiverR\breceiver\"c\n" +
+	"\x1aUpdateAlertReceiverRequest\x12\x1d\n" +
+	"\x04name\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18?R\x04name\x12\x1b\n" +
+	"\x06paused\x18\x02 \x01(\bH\x00R\x06paused\x88\x01\x01B\t\n" +
+	"\a_paused\"S\n" +
+	"\x1bUpdateAlertReceiverResponse\x124\n" +
+	"\breceiver\x18\x01 \x01(\v2\x18.warren.v1.AlertReceiverR\breceiver\";\n" +
+	"\x1aDeleteAlertReceiverRequest\x12\x1d\n" +
+	"\x04name\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18?R\x04name\"W\n" +
+	"\x1bDeleteAlertReceiverResponse\x12\x1a\n" +
+	"\bservices\x18\x01 \x03(\tR\bservices\x12\x1c\n" +
+	"\tschedules\x18\x02 \x03(\tR\tschedules\"1\n" +
 	"\x10TestAlertRequest\x12\x1d\n" +
 	"\x04name\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18?R\x04name\"/\n" +
 	"\x11TestAlertResponse\x12\x1a\n" +
@@ -727,7 +1167,7 @@ const file_warren_v1_alert_proto_rawDesc = "" +
 	"\n" +
 	"deliveries\x18\x02 \x03(\v2\x18.warren.v1.AlertDeliveryR\n" +
 	"deliveries\x12\x1c\n" +
-	"\treceivers\x18\x03 \x03(\tR\treceivers\"\xcf\x03\n" +
+	"\treceivers\x18\x03 \x03(\tR\treceivers\"\xfa\x04\n" +
 	"\x05Alert\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
 	"\x06object\x18\x02 \x01(\x0e2\x16.warren.v1.EventObjectR\x06object\x12\x1b\n" +
@@ -743,7 +1183,11 @@ const file_warren_v1_alert_proto_rawDesc = "" +
 	" \x01(\tR\x06remedy\x12\x18\n" +
 	"\acommand\x18\r \x01(\tR\acommand\x12\x18\n" +
 	"\aremoved\x18\v \x01(\bR\aremoved\x12\x1c\n" +
-	"\treceivers\x18\f \x03(\tR\treceivers\"\xae\x01\n" +
+	"\treceivers\x18\f \x03(\tR\treceivers\x12/\n" +
+	"\x05state\x18\x0e \x01(\x0e2\x19.warren.v1.ConditionStateR\x05state\x125\n" +
+	"\baffected\x18\x0f \x03(\v2\x19.warren.v1.AffectedObjectR\baffected\x12%\n" +
+	"\x0eaffected_count\x18\x10 \x01(\rR\raffectedCount\x12\x1a\n" +
+	"\binformed\x18\x11 \x03(\tR\binformed\"\xae\x01\n" +
 	"\rAlertDelivery\x12\x1a\n" +
 	"\breceiver\x18\x01 \x01(\tR\breceiver\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x14\n" +
@@ -756,8 +1200,17 @@ const file_warren_v1_alert_proto_rawDesc = "" +
 	"\x10ALERT_KIND_TEAMS\x10\x03\x12\x13\n" +
 	"\x0fALERT_KIND_NTFY\x10\x04\x12\x18\n" +
 	"\x14ALERT_KIND_PAGERDUTY\x10\x05\x12\x14\n" +
-	"\x10ALERT_KIND_EMAIL\x10\x062a\n" +
-	"\fAlertService\x12Q\n" +
+	"\x10ALERT_KIND_EMAIL\x10\x062\x8d\x04\n" +
+	"\fAlertService\x12W\n" +
+	"\n" +
+	"ListAlerts\x12\x1c.warren.v1.ListAlertsRequest\x1a\x1d.warren.v1.ListAlertsResponse\"\fʥ\x19\x05\n" +
+	"\x03\x01\x02\x03\x90\x02\x01\x12o\n" +
+	"\x13CreateAlertReceiver\x12%.warren.v1.CreateAlertReceiverRequest\x1a&.warren.v1.CreateAlertReceiverResponse\"\tʥ\x19\x05\n" +
+	"\x01\x03\x18\x01\x12o\n" +
+	"\x13UpdateAlertReceiver\x12%.warren.v1.UpdateAlertReceiverRequest\x1a&.warren.v1.UpdateAlertReceiverResponse\"\tʥ\x19\x05\n" +
+	"\x01\x03\x18\x01\x12o\n" +
+	"\x13DeleteAlertReceiver\x12%.warren.v1.DeleteAlertReceiverRequest\x1a&.warren.v1.DeleteAlertReceiverResponse\"\tʥ\x19\x05\n" +
+	"\x01\x03\x18\x01\x12Q\n" +
 	"\tTestAlert\x12\x1b.warren.v1.TestAlertRequest\x1a\x1c.warren.v1.TestAlertResponse\"\tʥ\x19\x05\n" +
 	"\x01\x03\x18\x01B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
 
@@ -774,40 +1227,65 @@ func file_warren_v1_alert_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_alert_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_warren_v1_alert_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_warren_v1_alert_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_warren_v1_alert_proto_goTypes = []any{
-	(AlertKind)(0),                // 0: warren.v1.AlertKind
-	(*TestAlertRequest)(nil),      // 1: warren.v1.TestAlertRequest
-	(*TestAlertResponse)(nil),     // 2: warren.v1.TestAlertResponse
-	(*AlertReceiver)(nil),         // 3: warren.v1.AlertReceiver
-	(*AlertEmail)(nil),            // 4: warren.v1.AlertEmail
-	(*AlertReceiverEntry)(nil),    // 5: warren.v1.AlertReceiverEntry
-	(*AlertState)(nil),            // 6: warren.v1.AlertState
-	(*Alert)(nil),                 // 7: warren.v1.Alert
-	(*AlertDelivery)(nil),         // 8: warren.v1.AlertDelivery
-	(EventObject)(0),              // 9: warren.v1.EventObject
-	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
+	(AlertKind)(0),                      // 0: warren.v1.AlertKind
+	(*ListAlertsRequest)(nil),           // 1: warren.v1.ListAlertsRequest
+	(*ListAlertsResponse)(nil),          // 2: warren.v1.ListAlertsResponse
+	(*CreateAlertReceiverRequest)(nil),  // 3: warren.v1.CreateAlertReceiverRequest
+	(*CreateAlertReceiverResponse)(nil), // 4: warren.v1.CreateAlertReceiverResponse
+	(*UpdateAlertReceiverRequest)(nil),  // 5: warren.v1.UpdateAlertReceiverRequest
+	(*UpdateAlertReceiverResponse)(nil), // 6: warren.v1.UpdateAlertReceiverResponse
+	(*DeleteAlertReceiverRequest)(nil),  // 7: warren.v1.DeleteAlertReceiverRequest
+	(*DeleteAlertReceiverResponse)(nil), // 8: warren.v1.DeleteAlertReceiverResponse
+	(*TestAlertRequest)(nil),            // 9: warren.v1.TestAlertRequest
+	(*TestAlertResponse)(nil),           // 10: warren.v1.TestAlertResponse
+	(*AlertReceiver)(nil),               // 11: warren.v1.AlertReceiver
+	(*AlertEmail)(nil),                  // 12: warren.v1.AlertEmail
+	(*AlertReceiverEntry)(nil),          // 13: warren.v1.AlertReceiverEntry
+	(*AlertState)(nil),                  // 14: warren.v1.AlertState
+	(*Alert)(nil),                       // 15: warren.v1.Alert
+	(*AlertDelivery)(nil),               // 16: warren.v1.AlertDelivery
+	(EventObject)(0),                    // 17: warren.v1.EventObject
+	(*timestamppb.Timestamp)(nil),       // 18: google.protobuf.Timestamp
+	(ConditionState)(0),                 // 19: warren.v1.ConditionState
+	(*AffectedObject)(nil),              // 20: warren.v1.AffectedObject
 }
 var file_warren_v1_alert_proto_depIdxs = []int32{
-	0,  // 0: warren.v1.AlertReceiver.kind:type_name -> warren.v1.AlertKind
-	4,  // 1: warren.v1.AlertReceiver.email:type_name -> warren.v1.AlertEmail
-	3,  // 2: warren.v1.AlertReceiverEntry.receiver:type_name -> warren.v1.AlertReceiver
-	8,  // 3: warren.v1.AlertReceiverEntry.delivery:type_name -> warren.v1.AlertDelivery
-	7,  // 4: warren.v1.AlertState.alerts:type_name -> warren.v1.Alert
-	8,  // 5: warren.v1.AlertState.deliveries:type_name -> warren.v1.AlertDelivery
-	9,  // 6: warren.v1.Alert.object:type_name -> warren.v1.EventObject
-	10, // 7: warren.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	10, // 8: warren.v1.Alert.solved_at:type_name -> google.protobuf.Timestamp
-	10, // 9: warren.v1.Alert.absent_since:type_name -> google.protobuf.Timestamp
-	10, // 10: warren.v1.AlertDelivery.at:type_name -> google.protobuf.Timestamp
-	10, // 11: warren.v1.AlertDelivery.failing_since:type_name -> google.protobuf.Timestamp
-	1,  // 12: warren.v1.AlertService.TestAlert:input_type -> warren.v1.TestAlertRequest
-	2,  // 13: warren.v1.AlertService.TestAlert:output_type -> warren.v1.TestAlertResponse
-	13, // [13:14] is the sub-list for method output_type
-	12, // [12:13] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	15, // 0: warren.v1.ListAlertsResponse.alerts:type_name -> warren.v1.Alert
+	13, // 1: warren.v1.ListAlertsResponse.receivers:type_name -> warren.v1.AlertReceiverEntry
+	11, // 2: warren.v1.CreateAlertReceiverRequest.receiver:type_name -> warren.v1.AlertReceiver
+	11, // 3: warren.v1.CreateAlertReceiverResponse.receiver:type_name -> warren.v1.AlertReceiver
+	11, // 4: warren.v1.UpdateAlertReceiverResponse.receiver:type_name -> warren.v1.AlertReceiver
+	0,  // 5: warren.v1.AlertReceiver.kind:type_name -> warren.v1.AlertKind
+	12, // 6: warren.v1.AlertReceiver.email:type_name -> warren.v1.AlertEmail
+	11, // 7: warren.v1.AlertReceiverEntry.receiver:type_name -> warren.v1.AlertReceiver
+	16, // 8: warren.v1.AlertReceiverEntry.delivery:type_name -> warren.v1.AlertDelivery
+	15, // 9: warren.v1.AlertState.alerts:type_name -> warren.v1.Alert
+	16, // 10: warren.v1.AlertState.deliveries:type_name -> warren.v1.AlertDelivery
+	17, // 11: warren.v1.Alert.object:type_name -> warren.v1.EventObject
+	18, // 12: warren.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	18, // 13: warren.v1.Alert.solved_at:type_name -> google.protobuf.Timestamp
+	18, // 14: warren.v1.Alert.absent_since:type_name -> google.protobuf.Timestamp
+	19, // 15: warren.v1.Alert.state:type_name -> warren.v1.ConditionState
+	20, // 16: warren.v1.Alert.affected:type_name -> warren.v1.AffectedObject
+	18, // 17: warren.v1.AlertDelivery.at:type_name -> google.protobuf.Timestamp
+	18, // 18: warren.v1.AlertDelivery.failing_since:type_name -> google.protobuf.Timestamp
+	1,  // 19: warren.v1.AlertService.ListAlerts:input_type -> warren.v1.ListAlertsRequest
+	3,  // 20: warren.v1.AlertService.CreateAlertReceiver:input_type -> warren.v1.CreateAlertReceiverRequest
+	5,  // 21: warren.v1.AlertService.UpdateAlertReceiver:input_type -> warren.v1.UpdateAlertReceiverRequest
+	7,  // 22: warren.v1.AlertService.DeleteAlertReceiver:input_type -> warren.v1.DeleteAlertReceiverRequest
+	9,  // 23: warren.v1.AlertService.TestAlert:input_type -> warren.v1.TestAlertRequest
+	2,  // 24: warren.v1.AlertService.ListAlerts:output_type -> warren.v1.ListAlertsResponse
+	4,  // 25: warren.v1.AlertService.CreateAlertReceiver:output_type -> warren.v1.CreateAlertReceiverResponse
+	6,  // 26: warren.v1.AlertService.UpdateAlertReceiver:output_type -> warren.v1.UpdateAlertReceiverResponse
+	8,  // 27: warren.v1.AlertService.DeleteAlertReceiver:output_type -> warren.v1.DeleteAlertReceiverResponse
+	10, // 28: warren.v1.AlertService.TestAlert:output_type -> warren.v1.TestAlertResponse
+	24, // [24:29] is the sub-list for method output_type
+	19, // [19:24] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_alert_proto_init() }
@@ -816,14 +1294,16 @@ func file_warren_v1_alert_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_condition_proto_init()
 	file_warren_v1_event_proto_init()
+	file_warren_v1_alert_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_alert_proto_rawDesc), len(file_warren_v1_alert_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   8,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

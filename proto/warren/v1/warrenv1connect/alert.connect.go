@@ -24,11 +24,51 @@ const (
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
+	// AlertServiceListAlertsProcedure is the procedure name of the AlertService's ListAlerts RPC.
+	AlertServiceListAlertsProcedure = "/warren.v1.AlertService/ListAlerts"
+	// AlertServiceCreateAlertReceiverProcedure is the procedure name of the AlertService's
+	// CreateAlertReceiver RPC.
+	AlertServiceCreateAlertReceiverProcedure = "/warren.v1.AlertService/CreateAlertReceiver"
+	// AlertServiceUpdateAlertReceiverProcedure is the procedure name of the AlertService's
+	// UpdateAlertReceiver RPC.
+	AlertServiceUpdateAlertReceiverProcedure = "/warren.v1.AlertService/UpdateAlertReceiver"
+	// AlertServiceDeleteAlertReceiverProcedure is the procedure name of the AlertService's
+	// DeleteAlertReceiver RPC.
+	AlertServiceDeleteAlertReceiverProcedure = "/warren.v1.AlertService/DeleteAlertReceiver"
 	// AlertServiceTestAlertProcedure is the procedure name of the AlertService's TestAlert RPC.
 	AlertServiceTestAlertProcedure = "/warren.v1.AlertService/TestAlert"
 )
 
 var (
+	alertServiceListAlertsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType:       connect.StreamTypeUnary,
+			Schema:           v1.File_warren_v1_alert_proto.Services().ByName("AlertService").Methods().ByName("ListAlerts"),
+			Procedure:        AlertServiceListAlertsProcedure,
+			IdempotencyLevel: connect.IdempotencyNoSideEffects,
+		}
+	})
+	alertServiceCreateAlertReceiverSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_warren_v1_alert_proto.Services().ByName("AlertService").Methods().ByName("CreateAlertReceiver"),
+			Procedure:  AlertServiceCreateAlertReceiverProcedure,
+		}
+	})
+	alertServiceUpdateAlertReceiverSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_warren_v1_alert_proto.Services().ByName("AlertService").Methods().ByName("UpdateAlertReceiver"),
+			Procedure:  AlertServiceUpdateAlertReceiverProcedure,
+		}
+	})
+	alertServiceDeleteAlertReceiverSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_warren_v1_alert_proto.Services().ByName("AlertService").Methods().ByName("DeleteAlertReceiver"),
+			Procedure:  AlertServiceDeleteAlertReceiverProcedure,
+		}
+	})
 	alertServiceTestAlertSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeUnary,
@@ -40,8 +80,19 @@ var (
 
 // AlertServiceClient is a client for the warren.v1.AlertService service.
 type AlertServiceClient interface {
+	// Returns the problems that exist now, even if the cluster has no receiver, and the receivers with
+	// the state of their messages. The response contains no URLs, keys or passwords.
+	ListAlerts(context.Context, *v1.ListAlertsRequest) (*v1.ListAlertsResponse, error)
+	// Creates a receiver and its secret in one transaction. Fails with already_exists if the name of
+	// the receiver is taken.
+	CreateAlertReceiver(context.Context, *v1.CreateAlertReceiverRequest) (*v1.CreateAlertReceiverResponse, error)
+	// Pauses or resumes a receiver.
+	UpdateAlertReceiver(context.Context, *v1.UpdateAlertReceiverRequest) (*v1.UpdateAlertReceiverResponse, error)
+	// Deletes a receiver and its secret in one transaction. The secret stays if something else uses it.
+	DeleteAlertReceiver(context.Context, *v1.DeleteAlertReceiverRequest) (*v1.DeleteAlertReceiverResponse, error)
 	// Sends a test message, and returns when the receiver has accepted it. Fails with
-	// failed_precondition and the receiver's answer otherwise.
+	// failed_precondition and the receiver's answer otherwise. The result becomes the receiver's latest
+	// delivery.
 	TestAlert(context.Context, *v1.TestAlertRequest) (*v1.TestAlertResponse, error)
 }
 
@@ -53,8 +104,19 @@ func NewAlertServiceClient(client *connect.Client) AlertServiceClient {
 
 // AlertServiceHandler is an implementation of the warren.v1.AlertService service.
 type AlertServiceHandler interface {
+	// Returns the problems that exist now, even if the cluster has no receiver, and the receivers with
+	// the state of their messages. The response contains no URLs, keys or passwords.
+	ListAlerts(context.Context, *v1.ListAlertsRequest) (*v1.ListAlertsResponse, error)
+	// Creates a receiver and its secret in one transaction. Fails with already_exists if the name of
+	// the receiver is taken.
+	CreateAlertReceiver(context.Context, *v1.CreateAlertReceiverRequest) (*v1.CreateAlertReceiverResponse, error)
+	// Pauses or resumes a receiver.
+	UpdateAlertReceiver(context.Context, *v1.UpdateAlertReceiverRequest) (*v1.UpdateAlertReceiverResponse, error)
+	// Deletes a receiver and its secret in one transaction. The secret stays if something else uses it.
+	DeleteAlertReceiver(context.Context, *v1.DeleteAlertReceiverRequest) (*v1.DeleteAlertReceiverResponse, error)
 	// Sends a test message, and returns when the receiver has accepted it. Fails with
-	// failed_precondition and the receiver's answer otherwise.
+	// failed_precondition and the receiver's answer otherwise. The result becomes the receiver's latest
+	// delivery.
 	TestAlert(context.Context, *v1.TestAlertRequest) (*v1.TestAlertResponse, error)
 }
 
@@ -62,6 +124,10 @@ type AlertServiceHandler interface {
 func RegisterAlertServiceHandler(server *connect.Server, svc AlertServiceHandler) {
 	adapter := alertServiceHandler{svc: svc}
 	server.Register(
+		connect.Method{Spec: alertServiceListAlertsSpec(), Handler: adapter.listAlerts},
+		connect.Method{Spec: alertServiceCreateAlertReceiverSpec(), Handler: adapter.createAlertReceiver},
+		connect.Method{Spec: alertServiceUpdateAlertReceiverSpec(), Handler: adapter.updateAlertReceiver},
+		connect.Method{Spec: alertServiceDeleteAlertReceiverSpec(), Handler: adapter.deleteAlertReceiver},
 		connect.Method{Spec: alertServiceTestAlertSpec(), Handler: adapter.testAlert},
 	)
 }
@@ -69,12 +135,60 @@ func RegisterAlertServiceHandler(server *connect.Server, svc AlertServiceHandler
 // UnimplementedAlertServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedAlertServiceHandler struct{}
 
+func (UnimplementedAlertServiceHandler) ListAlerts(context.Context, *v1.ListAlertsRequest) (*v1.ListAlertsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "warren.v1.AlertService.ListAlerts is not implemented")
+}
+
+func (UnimplementedAlertServiceHandler) CreateAlertReceiver(context.Context, *v1.CreateAlertReceiverRequest) (*v1.CreateAlertReceiverResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "warren.v1.AlertService.CreateAlertReceiver is not implemented")
+}
+
+func (UnimplementedAlertServiceHandler) UpdateAlertReceiver(context.Context, *v1.UpdateAlertReceiverRequest) (*v1.UpdateAlertReceiverResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "warren.v1.AlertService.UpdateAlertReceiver is not implemented")
+}
+
+func (UnimplementedAlertServiceHandler) DeleteAlertReceiver(context.Context, *v1.DeleteAlertReceiverRequest) (*v1.DeleteAlertReceiverResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "warren.v1.AlertService.DeleteAlertReceiver is not implemented")
+}
+
 func (UnimplementedAlertServiceHandler) TestAlert(context.Context, *v1.TestAlertRequest) (*v1.TestAlertResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "warren.v1.AlertService.TestAlert is not implemented")
 }
 
 type alertServiceClient struct {
 	client *connect.Client
+}
+
+func (c *alertServiceClient) ListAlerts(ctx context.Context, req *v1.ListAlertsRequest) (*v1.ListAlertsResponse, error) {
+	var res v1.ListAlertsResponse
+	if err := c.client.CallUnary(ctx, alertServiceListAlertsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *alertServiceClient) CreateAlertReceiver(ctx context.Context, req *v1.CreateAlertReceiverRequest) (*v1.CreateAlertReceiverResponse, error) {
+	var res v1.CreateAlertReceiverResponse
+	if err := c.client.CallUnary(ctx, alertServiceCreateAlertReceiverSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *alertServiceClient) UpdateAlertReceiver(ctx context.Context, req *v1.UpdateAlertReceiverRequest) (*v1.UpdateAlertReceiverResponse, error) {
+	var res v1.UpdateAlertReceiverResponse
+	if err := c.client.CallUnary(ctx, alertServiceUpdateAlertReceiverSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *alertServiceClient) DeleteAlertReceiver(ctx context.Context, req *v1.DeleteAlertReceiverRequest) (*v1.DeleteAlertReceiverResponse, error) {
+	var res v1.DeleteAlertReceiverResponse
+	if err := c.client.CallUnary(ctx, alertServiceDeleteAlertReceiverSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
 }
 
 func (c *alertServiceClient) TestAlert(ctx context.Context, req *v1.TestAlertRequest) (*v1.TestAlertResponse, error) {
@@ -86,6 +200,54 @@ func (c *alertServiceClient) TestAlert(ctx context.Context, req *v1.TestAlertReq
 }
 
 type alertServiceHandler struct{ svc AlertServiceHandler }
+
+func (h alertServiceHandler) listAlerts(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListAlertsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListAlerts(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h alertServiceHandler) createAlertReceiver(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CreateAlertReceiverRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CreateAlertReceiver(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h alertServiceHandler) updateAlertReceiver(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.UpdateAlertReceiverRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.UpdateAlertReceiver(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h alertServiceHandler) deleteAlertReceiver(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.DeleteAlertReceiverRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DeleteAlertReceiver(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
 
 func (h alertServiceHandler) testAlert(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
 	var req v1.TestAlertRequest

@@ -7,6 +7,8 @@ import { enumDesc, fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import { file_google_protobuf_timestamp } from "@bufbuild/protobuf/wkt";
 import { file_warren_v1_access } from "./access_pb.ts";
+import type { AffectedObject, ConditionState } from "./condition_pb.ts";
+import { file_warren_v1_condition } from "./condition_pb.ts";
 import type { EventObject } from "./event_pb.ts";
 import { file_warren_v1_event } from "./event_pb.ts";
 import type { Message } from "@bufbuild/protobuf";
@@ -15,7 +17,170 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/alert.proto.
  */
 export const file_warren_v1_alert: GenFile = /*@__PURE__*/
-  fileDesc("ChV3YXJyZW4vdjEvYWxlcnQucHJvdG8SCXdhcnJlbi52MSIgChBUZXN0QWxlcnRSZXF1ZXN0EgwKBG5hbWUYASABKAkiJQoRVGVzdEFsZXJ0UmVzcG9uc2USEAoIcHJvYmxlbXMYASABKA0imwEKDUFsZXJ0UmVjZWl2ZXISDAoEbmFtZRgBIAEoCRIiCgRraW5kGAIgASgOMhQud2FycmVuLnYxLkFsZXJ0S2luZBIOCgZzZWNyZXQYAyABKAkSJAoFZW1haWwYBCABKAsyFS53YXJyZW4udjEuQWxlcnRFbWFpbBISCgpvbmx5X25hbWVkGAUgASgIEg4KBnBhdXNlZBgGIAEoCCJECgpBbGVydEVtYWlsEgoKAnRvGAEgASgJEgwKBGZyb20YAiABKAkSDgoGc2VydmVyGAMgASgJEgwKBHVzZXIYBCABKAkifQoSQWxlcnRSZWNlaXZlckVudHJ5EioKCHJlY2VpdmVyGAEgASgLMhgud2FycmVuLnYxLkFsZXJ0UmVjZWl2ZXISKgoIZGVsaXZlcnkYAiABKAsyGC53YXJyZW4udjEuQWxlcnREZWxpdmVyeRIPCgd3YWl0aW5nGAMgASgNIm8KCkFsZXJ0U3RhdGUSIAoGYWxlcnRzGAEgAygLMhAud2FycmVuLnYxLkFsZXJ0EiwKCmRlbGl2ZXJpZXMYAiADKAsyGC53YXJyZW4udjEuQWxlcnREZWxpdmVyeRIRCglyZWNlaXZlcnMYAyADKAki1wIKBUFsZXJ0EgsKA2tleRgBIAEoCRImCgZvYmplY3QYAiABKA4yFi53YXJyZW4udjEuRXZlbnRPYmplY3QSEQoJb2JqZWN0X2lkGAMgASgJEhMKC29iamVjdF9uYW1lGAQgASgJEg8KB3Byb2JsZW0YBSABKAkSKQoFc2luY2UYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi0KCXNvbHZlZF9hdBgHIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDwoHcGVuZGluZxgIIAMoCRIwCgxhYnNlbnRfc2luY2UYCSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg4KBnJlbWVkeRgKIAEoCRIPCgdjb21tYW5kGA0gASgJEg8KB3JlbW92ZWQYCyABKAgSEQoJcmVjZWl2ZXJzGAwgAygJIosBCg1BbGVydERlbGl2ZXJ5EhAKCHJlY2VpdmVyGAEgASgJEiYKAmF0GAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBINCgVlcnJvchgDIAEoCRIxCg1mYWlsaW5nX3NpbmNlGAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCqwAQoJQWxlcnRLaW5kEhoKFkFMRVJUX0tJTkRfVU5TUEVDSUZJRUQQABIWChJBTEVSVF9LSU5EX1dFQkhPT0sQARIUChBBTEVSVF9LSU5EX1NMQUNLEAISFAoQQUxFUlRfS0lORF9URUFNUxADEhMKD0FMRVJUX0tJTkRfTlRGWRAEEhgKFEFMRVJUX0tJTkRfUEFHRVJEVVRZEAUSFAoQQUxFUlRfS0lORF9FTUFJTBAGMmEKDEFsZXJ0U2VydmljZRJRCglUZXN0QWxlcnQSGy53YXJyZW4udjEuVGVzdEFsZXJ0UmVxdWVzdBocLndhcnJlbi52MS5UZXN0QWxlcnRSZXNwb25zZSIJyqUZBQoBAxgBQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_event]);
+  fileDesc("ChV3YXJyZW4vdjEvYWxlcnQucHJvdG8SCXdhcnJlbi52MSITChFMaXN0QWxlcnRzUmVxdWVzdCJoChJMaXN0QWxlcnRzUmVzcG9uc2USIAoGYWxlcnRzGAEgAygLMhAud2FycmVuLnYxLkFsZXJ0EjAKCXJlY2VpdmVycxgCIAMoCzIdLndhcnJlbi52MS5BbGVydFJlY2VpdmVyRW50cnkiXAoaQ3JlYXRlQWxlcnRSZWNlaXZlclJlcXVlc3QSKgoIcmVjZWl2ZXIYASABKAsyGC53YXJyZW4udjEuQWxlcnRSZWNlaXZlchISCgV2YWx1ZRgCIAEoDEIDgAEBIkkKG0NyZWF0ZUFsZXJ0UmVjZWl2ZXJSZXNwb25zZRIqCghyZWNlaXZlchgBIAEoCzIYLndhcnJlbi52MS5BbGVydFJlY2VpdmVyIkoKGlVwZGF0ZUFsZXJ0UmVjZWl2ZXJSZXF1ZXN0EgwKBG5hbWUYASABKAkSEwoGcGF1c2VkGAIgASgISACIAQFCCQoHX3BhdXNlZCJJChtVcGRhdGVBbGVydFJlY2VpdmVyUmVzcG9uc2USKgoIcmVjZWl2ZXIYASABKAsyGC53YXJyZW4udjEuQWxlcnRSZWNlaXZlciIqChpEZWxldGVBbGVydFJlY2VpdmVyUmVxdWVzdBIMCgRuYW1lGAEgASgJIkIKG0RlbGV0ZUFsZXJ0UmVjZWl2ZXJSZXNwb25zZRIQCghzZXJ2aWNlcxgBIAMoCRIRCglzY2hlZHVsZXMYAiADKAkiIAoQVGVzdEFsZXJ0UmVxdWVzdBIMCgRuYW1lGAEgASgJIiUKEVRlc3RBbGVydFJlc3BvbnNlEhAKCHByb2JsZW1zGAEgASgNIpsBCg1BbGVydFJlY2VpdmVyEgwKBG5hbWUYASABKAkSIgoEa2luZBgCIAEoDjIULndhcnJlbi52MS5BbGVydEtpbmQSDgoGc2VjcmV0GAMgASgJEiQKBWVtYWlsGAQgASgLMhUud2FycmVuLnYxLkFsZXJ0RW1haWwSEgoKb25seV9uYW1lZBgFIAEoCBIOCgZwYXVzZWQYBiABKAgiRAoKQWxlcnRFbWFpbBIKCgJ0bxgBIAEoCRIMCgRmcm9tGAIgASgJEg4KBnNlcnZlchgDIAEoCRIMCgR1c2VyGAQgASgJIn0KEkFsZXJ0UmVjZWl2ZXJFbnRyeRIqCghyZWNlaXZlchgBIAEoCzIYLndhcnJlbi52MS5BbGVydFJlY2VpdmVyEioKCGRlbGl2ZXJ5GAIgASgLMhgud2FycmVuLnYxLkFsZXJ0RGVsaXZlcnkSDwoHd2FpdGluZxgDIAEoDSJvCgpBbGVydFN0YXRlEiAKBmFsZXJ0cxgBIAMoCzIQLndhcnJlbi52MS5BbGVydBIsCgpkZWxpdmVyaWVzGAIgAygLMhgud2FycmVuLnYxLkFsZXJ0RGVsaXZlcnkSEQoJcmVjZWl2ZXJzGAMgAygJItgDCgVBbGVydBILCgNrZXkYASABKAkSJgoGb2JqZWN0GAIgASgOMhYud2FycmVuLnYxLkV2ZW50T2JqZWN0EhEKCW9iamVjdF9pZBgDIAEoCRITCgtvYmplY3RfbmFtZRgEIAEoCRIPCgdwcm9ibGVtGAUgASgJEikKBXNpbmNlGAYgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBItCglzb2x2ZWRfYXQYByABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg8KB3BlbmRpbmcYCCADKAkSMAoMYWJzZW50X3NpbmNlGAkgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIOCgZyZW1lZHkYCiABKAkSDwoHY29tbWFuZBgNIAEoCRIPCgdyZW1vdmVkGAsgASgIEhEKCXJlY2VpdmVycxgMIAMoCRIoCgVzdGF0ZRgOIAEoDjIZLndhcnJlbi52MS5Db25kaXRpb25TdGF0ZRIrCghhZmZlY3RlZBgPIAMoCzIZLndhcnJlbi52MS5BZmZlY3RlZE9iamVjdBIWCg5hZmZlY3RlZF9jb3VudBgQIAEoDRIQCghpbmZvcm1lZBgRIAMoCSKLAQoNQWxlcnREZWxpdmVyeRIQCghyZWNlaXZlchgBIAEoCRImCgJhdBgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDQoFZXJyb3IYAyABKAkSMQoNZmFpbGluZ19zaW5jZRgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAqsAEKCUFsZXJ0S2luZBIaChZBTEVSVF9LSU5EX1VOU1BFQ0lGSUVEEAASFgoSQUxFUlRfS0lORF9XRUJIT09LEAESFAoQQUxFUlRfS0lORF9TTEFDSxACEhQKEEFMRVJUX0tJTkRfVEVBTVMQAxITCg9BTEVSVF9LSU5EX05URlkQBBIYChRBTEVSVF9LSU5EX1BBR0VSRFVUWRAFEhQKEEFMRVJUX0tJTkRfRU1BSUwQBjKNBAoMQWxlcnRTZXJ2aWNlElcKCkxpc3RBbGVydHMSHC53YXJyZW4udjEuTGlzdEFsZXJ0c1JlcXVlc3QaHS53YXJyZW4udjEuTGlzdEFsZXJ0c1Jlc3BvbnNlIgyQAgHKpRkFCgMBAgMSbwoTQ3JlYXRlQWxlcnRSZWNlaXZlchIlLndhcnJlbi52MS5DcmVhdGVBbGVydFJlY2VpdmVyUmVxdWVzdBomLndhcnJlbi52MS5DcmVhdGVBbGVydFJlY2VpdmVyUmVzcG9uc2UiCcqlGQUKAQMYARJvChNVcGRhdGVBbGVydFJlY2VpdmVyEiUud2FycmVuLnYxLlVwZGF0ZUFsZXJ0UmVjZWl2ZXJSZXF1ZXN0GiYud2FycmVuLnYxLlVwZGF0ZUFsZXJ0UmVjZWl2ZXJSZXNwb25zZSIJyqUZBQoBAxgBEm8KE0RlbGV0ZUFsZXJ0UmVjZWl2ZXISJS53YXJyZW4udjEuRGVsZXRlQWxlcnRSZWNlaXZlclJlcXVlc3QaJi53YXJyZW4udjEuRGVsZXRlQWxlcnRSZWNlaXZlclJlc3BvbnNlIgnKpRkFCgEDGAESUQoJVGVzdEFsZXJ0Ehsud2FycmVuLnYxLlRlc3RBbGVydFJlcXVlc3QaHC53YXJyZW4udjEuVGVzdEFsZXJ0UmVzcG9uc2UiCcqlGQUKAQMYAUIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_condition, file_warren_v1_event]);
+
+/**
+ * @generated from message warren.v1.ListAlertsRequest
+ */
+export type ListAlertsRequest = Message<"warren.v1.ListAlertsRequest"> & {
+};
+
+/**
+ * Describes the message warren.v1.ListAlertsRequest.
+ * Use `create(ListAlertsRequestSchema)` to create a new message.
+ */
+export const ListAlertsRequestSchema: GenMessage<ListAlertsRequest> = /*@__PURE__*/
+  messageDesc(file_warren_v1_alert, 0);
+
+/**
+ * @generated from message warren.v1.ListAlertsResponse
+ */
+export type ListAlertsResponse = Message<"warren.v1.ListAlertsResponse"> & {
+  /**
+   * The problems that exist now, the worst first. At most 1,000.
+   *
+   * @generated from field: repeated warren.v1.Alert alerts = 1;
+   */
+  alerts: Alert[];
+
+  /**
+   * @generated from field: repeated warren.v1.AlertReceiverEntry receivers = 2;
+   */
+  receivers: AlertReceiverEntry[];
+};
+
+/**
+ * Describes the message warren.v1.ListAlertsResponse.
+ * Use `create(ListAlertsResponseSchema)` to create a new message.
+ */
+export const ListAlertsResponseSchema: GenMessage<ListAlertsResponse> = /*@__PURE__*/
+  messageDesc(file_warren_v1_alert, 1);
+
+/**
+ * @generated from message warren.v1.CreateAlertReceiverRequest
+ */
+export type CreateAlertReceiverRequest = Message<"warren.v1.CreateAlertReceiverRequest"> & {
+  /**
+   * Leave `receiver.secret` empty: the managers choose the name of the secret.
+   *
+   * @generated from field: warren.v1.AlertReceiver receiver = 1;
+   */
+  receiver?: AlertReceiver | undefined;
+
+  /**
+   * The URL, the key for PagerDuty, or the password at the SMTP server. Nobody can read it again.
+   * Empty only for e-mail without a login.
+   *
+   * @generated from field: bytes value = 2;
+   */
+  value: Uint8Array;
+};
+
+/**
+ * Describes the message warren.v1.CreateAlertReceiverRequest.
+ * Use `create(CreateAlertReceiverRequestSchema)` to create a new message.
+ */
+export const CreateAlertReceiverRequestSchema: GenMessage<CreateAlertReceiverRequest> = /*@__PURE__*/
+  messageDesc(file_warren_v1_alert, 2);
+
+/**
+ * @generated from message warren.v1.CreateAlertReceiverResponse
+ */
+export type CreateAlertReceiverResponse = Message<"warren.v1.CreateAlertReceiverResponse"> & {
+  /**
+   * @generated from field: warren.v1.AlertReceiver receiver = 1;
+   */
+  receiver?: AlertReceiver | undefined;
+};
+
+/**
+ * Describes the message warren.v1.CreateAlertReceiverResponse.
+ * Use `create(CreateAlertReceiverResponseSchema)` to create a new message.
+ */
+export const CreateAlertReceiverResponseSchema: GenMessage<CreateAlertReceiverResponse> = /*@__PURE__*/
+  messageDesc(file_warren_v1_alert, 3);
+
+/**
+ * @generated from message warren.v1.UpdateAlertReceiverRequest
+ */
+export type UpdateAlertReceiverRequest = Message<"warren.v1.UpdateAlertReceiverRequest"> & {
+  /**
+   * @generated from field: string name = 1;
+   */
+  name: string;
+
+  /**
+   * The new value of AlertReceiver.paused. Unset: the value stays.
+   *
+   * @generated from field: optional bool paused = 2;
+   */
+  paused?: boolean | undefined;
+};
+
+/**
+ * Describes the message warren.v1.UpdateAlertReceiverRequest.
+ * Use `create(UpdateAlertReceiverRequestSchema)` to create a new message.
+ */
+export const UpdateAlertReceiverRequestSchema: GenMessage<UpdateAlertReceiverRequest> = /*@__PURE__*/
+  messageDesc(file_warren_v1_alert, 4);
+
+/**
+ * @generated from message warren.v1.UpdateAlertReceiverResponse
+ */
+export type UpdateAlertReceiverResponse = Message<"warren.v1.UpdateAlertReceiverResponse"> & {
+  /**
+   * @generated from field: warren.v1.AlertReceiver receiver = 1;
+   */
+  receiver?: AlertReceiver | undefined;
+};
+
+/**
+ * Describes the message warren.v1.UpdateAlertReceiverResponse.
+ * Use `create(UpdateAlertReceiverResponseSchema)` to create a new message.
+ */
+export const UpdateAlertReceiverResponseSchema: GenMessage<UpdateAlertReceiverResponse> = /*@__PURE__*/
+  messageDesc(file_warren_v1_alert, 5);
+
+/**
+ * @generated from message warren.v1.DeleteAlertReceiverRequest
+ */
+export type DeleteAlertReceiverRequest = Message<"warren.v1.DeleteAlertReceiverRequest"> & {
+  /**
+   * @generated from field: string name = 1;
+   */
+  name: string;
+};
+
+/**
+ * Describes the message warren.v1.DeleteAlertReceiverRequest.
+ * Use `create(DeleteAlertReceiverRequestSchema)` to create a new message.
+ */
+export const DeleteAlertReceiverRequestSchema: GenMessage<DeleteAlertReceiverRequest> = /*@__PURE__*/
+  messageDesc(file_warren_v1_alert, 6);
+
+/**
+ * @generated from message warren.v1.DeleteAlertReceiverResponse
+ */
+export type DeleteAlertReceiverResponse = Message<"warren.v1.DeleteAlertReceiverResponse"> & {
+  /**
+   * The names of the services and of the schedules that still name the receiver.
+   *
+   * @generated from field: repeated string services = 1;
+   */
+  services: string[];
+
+  /**
+   * @generated from field: repeated string schedules = 2;
+   */
+  schedules: string[];
+};
+
+/**
+ * Describes the message warren.v1.DeleteAlertReceiverResponse.
+ * Use `create(DeleteAlertReceiverResponseSchema)` to create a new message.
+ */
+export const DeleteAlertReceiverResponseSchema: GenMessage<DeleteAlertReceiverResponse> = /*@__PURE__*/
+  messageDesc(file_warren_v1_alert, 7);
 
 /**
  * @generated from message warren.v1.TestAlertRequest
@@ -34,7 +199,7 @@ export type TestAlertRequest = Message<"warren.v1.TestAlertRequest"> & {
  * Use `create(TestAlertRequestSchema)` to create a new message.
  */
 export const TestAlertRequestSchema: GenMessage<TestAlertRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_alert, 0);
+  messageDesc(file_warren_v1_alert, 8);
 
 /**
  * @generated from message warren.v1.TestAlertResponse
@@ -54,7 +219,7 @@ export type TestAlertResponse = Message<"warren.v1.TestAlertResponse"> & {
  * Use `create(TestAlertResponseSchema)` to create a new message.
  */
 export const TestAlertResponseSchema: GenMessage<TestAlertResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_alert, 1);
+  messageDesc(file_warren_v1_alert, 9);
 
 /**
  * Where the managers send messages about problems.
@@ -106,7 +271,7 @@ export type AlertReceiver = Message<"warren.v1.AlertReceiver"> & {
  * Use `create(AlertReceiverSchema)` to create a new message.
  */
 export const AlertReceiverSchema: GenMessage<AlertReceiver> = /*@__PURE__*/
-  messageDesc(file_warren_v1_alert, 2);
+  messageDesc(file_warren_v1_alert, 10);
 
 /**
  * @generated from message warren.v1.AlertEmail
@@ -143,7 +308,7 @@ export type AlertEmail = Message<"warren.v1.AlertEmail"> & {
  * Use `create(AlertEmailSchema)` to create a new message.
  */
 export const AlertEmailSchema: GenMessage<AlertEmail> = /*@__PURE__*/
-  messageDesc(file_warren_v1_alert, 3);
+  messageDesc(file_warren_v1_alert, 11);
 
 /**
  * A receiver with the state of its messages, as `warrenctl alert ls` shows it.
@@ -176,7 +341,7 @@ export type AlertReceiverEntry = Message<"warren.v1.AlertReceiverEntry"> & {
  * Use `create(AlertReceiverEntrySchema)` to create a new message.
  */
 export const AlertReceiverEntrySchema: GenMessage<AlertReceiverEntry> = /*@__PURE__*/
-  messageDesc(file_warren_v1_alert, 4);
+  messageDesc(file_warren_v1_alert, 12);
 
 /**
  * What the managers know about problems and their messages.
@@ -210,7 +375,7 @@ export type AlertState = Message<"warren.v1.AlertState"> & {
  * Use `create(AlertStateSchema)` to create a new message.
  */
 export const AlertStateSchema: GenMessage<AlertState> = /*@__PURE__*/
-  messageDesc(file_warren_v1_alert, 5);
+  messageDesc(file_warren_v1_alert, 13);
 
 /**
  * A problem that a person should solve.
@@ -275,14 +440,14 @@ export type Alert = Message<"warren.v1.Alert"> & {
   absentSince?: Timestamp | undefined;
 
   /**
-   * What a person can do. Empty: the same as what Explain returns for the object.
+   * What a person can do. Can be empty.
    *
    * @generated from field: string remedy = 10;
    */
   remedy: string;
 
   /**
-   * The command that shows more. Empty: `warrenctl why`.
+   * The command that shows more. Empty in stored alerts: `warrenctl why`.
    *
    * @generated from field: string command = 13;
    */
@@ -302,6 +467,35 @@ export type Alert = Message<"warren.v1.Alert"> & {
    * @generated from field: repeated string receivers = 12;
    */
   receivers: string[];
+
+  /**
+   * The condition of the object: degraded, down or failed. Unspecified if the problem does not affect
+   * the condition, such as a certificate that expires soon.
+   *
+   * @generated from field: warren.v1.ConditionState state = 14;
+   */
+  state: ConditionState;
+
+  /**
+   * The objects that are down or degraded because of the problem, as in Condition.affected. `problem`
+   * names them too.
+   *
+   * @generated from field: repeated warren.v1.AffectedObject affected = 15;
+   */
+  affected: AffectedObject[];
+
+  /**
+   * @generated from field: uint32 affected_count = 16;
+   */
+  affectedCount: number;
+
+  /**
+   * The receivers in `pending` whose latest message says that the problem exists. They must get a
+   * message when it is solved.
+   *
+   * @generated from field: repeated string informed = 17;
+   */
+  informed: string[];
 };
 
 /**
@@ -309,7 +503,7 @@ export type Alert = Message<"warren.v1.Alert"> & {
  * Use `create(AlertSchema)` to create a new message.
  */
 export const AlertSchema: GenMessage<Alert> = /*@__PURE__*/
-  messageDesc(file_warren_v1_alert, 6);
+  messageDesc(file_warren_v1_alert, 14);
 
 /**
  * The latest attempt to send a message to a receiver.
@@ -347,7 +541,7 @@ export type AlertDelivery = Message<"warren.v1.AlertDelivery"> & {
  * Use `create(AlertDeliverySchema)` to create a new message.
  */
 export const AlertDeliverySchema: GenMessage<AlertDelivery> = /*@__PURE__*/
-  messageDesc(file_warren_v1_alert, 7);
+  messageDesc(file_warren_v1_alert, 15);
 
 /**
  * @generated from enum warren.v1.AlertKind
@@ -406,14 +600,58 @@ export const AlertKindSchema: GenEnum<AlertKind> = /*@__PURE__*/
   enumDesc(file_warren_v1_alert, 0);
 
 /**
- * Sends messages about problems. The receivers are part of the cluster's settings.
+ * Lists the problems of the cluster, and manages the receivers of alerts about them. The receivers are
+ * stored in ClusterSpec.alerts, where UpdateCluster can also change them.
  *
  * @generated from service warren.v1.AlertService
  */
 export const AlertService: GenService<{
   /**
+   * Returns the problems that exist now, even if the cluster has no receiver, and the receivers with
+   * the state of their messages. The response contains no URLs, keys or passwords.
+   *
+   * @generated from rpc warren.v1.AlertService.ListAlerts
+   */
+  listAlerts: {
+    methodKind: "unary";
+    input: typeof ListAlertsRequestSchema;
+    output: typeof ListAlertsResponseSchema;
+  },
+  /**
+   * Creates a receiver and its secret in one transaction. Fails with already_exists if the name of
+   * the receiver is taken.
+   *
+   * @generated from rpc warren.v1.AlertService.CreateAlertReceiver
+   */
+  createAlertReceiver: {
+    methodKind: "unary";
+    input: typeof CreateAlertReceiverRequestSchema;
+    output: typeof CreateAlertReceiverResponseSchema;
+  },
+  /**
+   * Pauses or resumes a receiver.
+   *
+   * @generated from rpc warren.v1.AlertService.UpdateAlertReceiver
+   */
+  updateAlertReceiver: {
+    methodKind: "unary";
+    input: typeof UpdateAlertReceiverRequestSchema;
+    output: typeof UpdateAlertReceiverResponseSchema;
+  },
+  /**
+   * Deletes a receiver and its secret in one transaction. The secret stays if something else uses it.
+   *
+   * @generated from rpc warren.v1.AlertService.DeleteAlertReceiver
+   */
+  deleteAlertReceiver: {
+    methodKind: "unary";
+    input: typeof DeleteAlertReceiverRequestSchema;
+    output: typeof DeleteAlertReceiverResponseSchema;
+  },
+  /**
    * Sends a test message, and returns when the receiver has accepted it. Fails with
-   * failed_precondition and the receiver's answer otherwise.
+   * failed_precondition and the receiver's answer otherwise. The result becomes the receiver's latest
+   * delivery.
    *
    * @generated from rpc warren.v1.AlertService.TestAlert
    */
