@@ -15,6 +15,7 @@ import (
 
 // alertService sends test messages.
 type alertService struct {
+	warrenv1connect.UnimplementedAlertServiceHandler
 	store  *state.Store
 	sender *alerting.Sender
 }

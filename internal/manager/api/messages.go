@@ -23,7 +23,7 @@ const deviceKind = "must be a kind of devices, such as nvidia.com/gpu"
 var patterns = map[string]string{
 	"warren.v1.ClusterSpec.name":      clusterspec.LabelRule,
 	"spec.name":                       specs.NameRule,
-	"spec.alerts.name":                "must be 1 to 63 characters of a-z, 0-9, _ and -, starting and ending with a letter or digit",
+	"warren.v1.AlertReceiver.name":    "must be 1 to 63 characters of a-z, 0-9, _ and -, starting and ending with a letter or digit",
 	"spec.networks.aliases":           specs.AliasRule,
 	"spec.packages.repository.url":    "must be a URL such as https://packages.example, without a password or a query",
 	"spec.endpoint.ports.name":        clusterspec.LabelRule,
