@@ -124,12 +124,15 @@ type WatchOverviewResponse struct {
 	Services []*ServiceSummary      `protobuf:"bytes,5,rep,name=services,proto3" json:"services,omitempty"`
 	// Tasks that have not ended.
 	Tasks []*TaskSummary `protobuf:"bytes,6,rep,name=tasks,proto3" json:"tasks,omitempty"`
-	// The ids of nodes, services and tasks that are not part of the overview any more.
+	// The ids of the summaries that are not part of the overview any more.
 	Removed []string `protobuf:"bytes,7,rep,name=removed,proto3" json:"removed,omitempty"`
 	// The caller's role, so that a page offers only what the caller may do. Set with `reset`.
 	Role Role `protobuf:"varint,8,opt,name=role,proto3,enum=warren.v1.Role" json:"role,omitempty"`
 	// The name of the cluster. Set with `reset`.
-	Cluster       string `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Cluster       string            `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Stacks        []*StackSummary   `protobuf:"bytes,10,rep,name=stacks,proto3" json:"stacks,omitempty"`
+	Volumes       []*VolumeSummary  `protobuf:"bytes,11,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	Managers      []*ManagerSummary `protobuf:"bytes,12,rep,name=managers,proto3" json:"managers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -227,6 +230,220 @@ func (x *WatchOverviewResponse) GetCluster() string {
 	return ""
 }
 
+func (x *WatchOverviewResponse) GetStacks() []*StackSummary {
+	if x != nil {
+		return x.Stacks
+	}
+	return nil
+}
+
+func (x *WatchOverviewResponse) GetVolumes() []*VolumeSummary {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *WatchOverviewResponse) GetManagers() []*ManagerSummary {
+	if x != nil {
+		return x.Managers
+	}
+	return nil
+}
+
+type StackSummary struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "stack/" and the name.
+	Id   string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The number of the current deploy.
+	Deploy        uint64     `protobuf:"varint,3,opt,name=deploy,proto3" json:"deploy,omitempty"`
+	Condition     *Condition `protobuf:"bytes,4,opt,name=condition,proto3" json:"condition,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StackSummary) Reset() {
+	*x = StackSummary{}
+	mi := &file_warren_v1_overview_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StackSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StackSummary) ProtoMessage() {}
+
+func (x *StackSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_overview_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StackSummary.ProtoReflect.Descriptor instead.
+func (*StackSummary) Descriptor() ([]byte, []int) {
+	return file_warren_v1_overview_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *StackSummary) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *StackSummary) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *StackSummary) GetDeploy() uint64 {
+	if x != nil {
+		return x.Deploy
+	}
+	return 0
+}
+
+func (x *StackSummary) GetCondition() *Condition {
+	if x != nil {
+		return x.Condition
+	}
+	return nil
+}
+
+type VolumeSummary struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "volume/" and the id of the volume.
+	Id   string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The nodes that have a copy of the volume.
+	NodeIds       []string   `protobuf:"bytes,3,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
+	Condition     *Condition `protobuf:"bytes,4,opt,name=condition,proto3" json:"condition,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeSummary) Reset() {
+	*x = VolumeSummary{}
+	mi := &file_warren_v1_overview_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeSummary) ProtoMessage() {}
+
+func (x *VolumeSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_overview_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeSummary.ProtoReflect.Descriptor instead.
+func (*VolumeSummary) Descriptor() ([]byte, []int) {
+	return file_warren_v1_overview_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *VolumeSummary) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *VolumeSummary) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *VolumeSummary) GetNodeIds() []string {
+	if x != nil {
+		return x.NodeIds
+	}
+	return nil
+}
+
+func (x *VolumeSummary) GetCondition() *Condition {
+	if x != nil {
+		return x.Condition
+	}
+	return nil
+}
+
+type ManagerSummary struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "manager/" and the id of the manager.
+	Id            string   `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Manager       *Manager `protobuf:"bytes,2,opt,name=manager,proto3" json:"manager,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ManagerSummary) Reset() {
+	*x = ManagerSummary{}
+	mi := &file_warren_v1_overview_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ManagerSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ManagerSummary) ProtoMessage() {}
+
+func (x *ManagerSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_overview_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ManagerSummary.ProtoReflect.Descriptor instead.
+func (*ManagerSummary) Descriptor() ([]byte, []int) {
+	return file_warren_v1_overview_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ManagerSummary) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ManagerSummary) GetManager() *Manager {
+	if x != nil {
+		return x.Manager
+	}
+	return nil
+}
+
 type NodeSummary struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Id           string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -251,7 +468,7 @@ type NodeSummary struct {
 
 func (x *NodeSummary) Reset() {
 	*x = NodeSummary{}
-	mi := &file_warren_v1_overview_proto_msgTypes[2]
+	mi := &file_warren_v1_overview_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -263,7 +480,7 @@ func (x *NodeSummary) String() string {
 func (*NodeSummary) ProtoMessage() {}
 
 func (x *NodeSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_overview_proto_msgTypes[2]
+	mi := &file_warren_v1_overview_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -276,7 +493,7 @@ func (x *NodeSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSummary.ProtoReflect.Descriptor instead.
 func (*NodeSummary) Descriptor() ([]byte, []int) {
-	return file_warren_v1_overview_proto_rawDescGZIP(), []int{2}
+	return file_warren_v1_overview_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *NodeSummary) GetId() string {
@@ -378,15 +595,19 @@ type ServiceSummary struct {
 	Rollout  RolloutState `protobuf:"varint,7,opt,name=rollout,proto3,enum=warren.v1.RolloutState" json:"rollout,omitempty"`
 	Revision uint64       `protobuf:"varint,8,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The state of a job's current run. Unset for other services.
-	Job           JobState   `protobuf:"varint,9,opt,name=job,proto3,enum=warren.v1.JobState" json:"job,omitempty"`
-	Condition     *Condition `protobuf:"bytes,10,opt,name=condition,proto3" json:"condition,omitempty"`
+	Job       JobState   `protobuf:"varint,9,opt,name=job,proto3,enum=warren.v1.JobState" json:"job,omitempty"`
+	Condition *Condition `protobuf:"bytes,10,opt,name=condition,proto3" json:"condition,omitempty"`
+	// The published ports, as 8080:80 or 53:53/udp.
+	Ports []string `protobuf:"bytes,11,rep,name=ports,proto3" json:"ports,omitempty"`
+	// The addresses of the routes, such as https://shop.example.com/api.
+	Routes        []string `protobuf:"bytes,12,rep,name=routes,proto3" json:"routes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServiceSummary) Reset() {
 	*x = ServiceSummary{}
-	mi := &file_warren_v1_overview_proto_msgTypes[3]
+	mi := &file_warren_v1_overview_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -398,7 +619,7 @@ func (x *ServiceSummary) String() string {
 func (*ServiceSummary) ProtoMessage() {}
 
 func (x *ServiceSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_overview_proto_msgTypes[3]
+	mi := &file_warren_v1_overview_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -411,7 +632,7 @@ func (x *ServiceSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSummary.ProtoReflect.Descriptor instead.
 func (*ServiceSummary) Descriptor() ([]byte, []int) {
-	return file_warren_v1_overview_proto_rawDescGZIP(), []int{3}
+	return file_warren_v1_overview_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ServiceSummary) GetId() string {
@@ -484,6 +705,20 @@ func (x *ServiceSummary) GetCondition() *Condition {
 	return nil
 }
 
+func (x *ServiceSummary) GetPorts() []string {
+	if x != nil {
+		return x.Ports
+	}
+	return nil
+}
+
+func (x *ServiceSummary) GetRoutes() []string {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
 type TaskSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -510,7 +745,7 @@ type TaskSummary struct {
 
 func (x *TaskSummary) Reset() {
 	*x = TaskSummary{}
-	mi := &file_warren_v1_overview_proto_msgTypes[4]
+	mi := &file_warren_v1_overview_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -522,7 +757,7 @@ func (x *TaskSummary) String() string {
 func (*TaskSummary) ProtoMessage() {}
 
 func (x *TaskSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_overview_proto_msgTypes[4]
+	mi := &file_warren_v1_overview_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -535,7 +770,7 @@ func (x *TaskSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskSummary.ProtoReflect.Descriptor instead.
 func (*TaskSummary) Descriptor() ([]byte, []int) {
-	return file_warren_v1_overview_proto_rawDescGZIP(), []int{4}
+	return file_warren_v1_overview_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TaskSummary) GetId() string {
@@ -626,8 +861,8 @@ var File_warren_v1_overview_proto protoreflect.FileDescriptor
 
 const file_warren_v1_overview_proto_rawDesc = "" +
 	"\n" +
-	"\x18warren/v1/overview.proto\x12\twarren.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/condition.proto\x1a\x16warren/v1/health.proto\x1a\x13warren/v1/job.proto\x1a\x14warren/v1/node.proto\x1a\x17warren/v1/service.proto\x1a\x14warren/v1/task.proto\"\x16\n" +
-	"\x14WatchOverviewRequest\"\xdb\x02\n" +
+	"\x18warren/v1/overview.proto\x12\twarren.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/cluster.proto\x1a\x19warren/v1/condition.proto\x1a\x16warren/v1/health.proto\x1a\x13warren/v1/job.proto\x1a\x14warren/v1/node.proto\x1a\x17warren/v1/service.proto\x1a\x14warren/v1/task.proto\"\x16\n" +
+	"\x14WatchOverviewRequest\"\xf7\x03\n" +
 	"\x15WatchOverviewResponse\x12\x14\n" +
 	"\x05reset\x18\x01 \x01(\bR\x05reset\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12,\n" +
@@ -637,7 +872,24 @@ const file_warren_v1_overview_proto_rawDesc = "" +
 	"\x05tasks\x18\x06 \x03(\v2\x16.warren.v1.TaskSummaryR\x05tasks\x12\x18\n" +
 	"\aremoved\x18\a \x03(\tR\aremoved\x12#\n" +
 	"\x04role\x18\b \x01(\x0e2\x0f.warren.v1.RoleR\x04role\x12\x18\n" +
-	"\acluster\x18\t \x01(\tR\acluster\"\xc2\x03\n" +
+	"\acluster\x18\t \x01(\tR\acluster\x12/\n" +
+	"\x06stacks\x18\n" +
+	" \x03(\v2\x17.warren.v1.StackSummaryR\x06stacks\x122\n" +
+	"\avolumes\x18\v \x03(\v2\x18.warren.v1.VolumeSummaryR\avolumes\x125\n" +
+	"\bmanagers\x18\f \x03(\v2\x19.warren.v1.ManagerSummaryR\bmanagers\"~\n" +
+	"\fStackSummary\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
+	"\x06deploy\x18\x03 \x01(\x04R\x06deploy\x122\n" +
+	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\x82\x01\n" +
+	"\rVolumeSummary\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
+	"\bnode_ids\x18\x03 \x03(\tR\anodeIds\x122\n" +
+	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\"N\n" +
+	"\x0eManagerSummary\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
+	"\amanager\x18\x02 \x01(\v2\x12.warren.v1.ManagerR\amanager\"\xc2\x03\n" +
 	"\vNodeSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bhostname\x18\x02 \x01(\tR\bhostname\x12*\n" +
@@ -651,7 +903,7 @@ const file_warren_v1_overview_proto_rawDesc = "" +
 	"\fmemory_bytes\x18\n" +
 	" \x01(\x03R\vmemoryBytes\x12!\n" +
 	"\fdisk_percent\x18\v \x01(\rR\vdiskPercent\x122\n" +
-	"\tcondition\x18\f \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\xee\x02\n" +
+	"\tcondition\x18\f \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\x9c\x03\n" +
 	"\x0eServiceSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -663,7 +915,9 @@ const file_warren_v1_overview_proto_rawDesc = "" +
 	"\brevision\x18\b \x01(\x04R\brevision\x12%\n" +
 	"\x03job\x18\t \x01(\x0e2\x13.warren.v1.JobStateR\x03job\x122\n" +
 	"\tcondition\x18\n" +
-	" \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\x87\x03\n" +
+	" \x01(\v2\x14.warren.v1.ConditionR\tcondition\x12\x14\n" +
+	"\x05ports\x18\v \x03(\tR\x05ports\x12\x16\n" +
+	"\x06routes\x18\f \x03(\tR\x06routes\"\x87\x03\n" +
 	"\vTaskSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -701,50 +955,60 @@ func file_warren_v1_overview_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_overview_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_warren_v1_overview_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_warren_v1_overview_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_warren_v1_overview_proto_goTypes = []any{
 	(ServiceKind)(0),              // 0: warren.v1.ServiceKind
 	(*WatchOverviewRequest)(nil),  // 1: warren.v1.WatchOverviewRequest
 	(*WatchOverviewResponse)(nil), // 2: warren.v1.WatchOverviewResponse
-	(*NodeSummary)(nil),           // 3: warren.v1.NodeSummary
-	(*ServiceSummary)(nil),        // 4: warren.v1.ServiceSummary
-	(*TaskSummary)(nil),           // 5: warren.v1.TaskSummary
-	(*timestamppb.Timestamp)(nil), // 6: google.protobuf.Timestamp
-	(Role)(0),                     // 7: warren.v1.Role
-	(NodeState)(0),                // 8: warren.v1.NodeState
-	(NodeAvailability)(0),         // 9: warren.v1.NodeAvailability
-	(*Condition)(nil),             // 10: warren.v1.Condition
-	(*ServiceProgress)(nil),       // 11: warren.v1.ServiceProgress
-	(RolloutState)(0),             // 12: warren.v1.RolloutState
-	(JobState)(0),                 // 13: warren.v1.JobState
-	(TaskState)(0),                // 14: warren.v1.TaskState
-	(HealthState)(0),              // 15: warren.v1.HealthState
+	(*StackSummary)(nil),          // 3: warren.v1.StackSummary
+	(*VolumeSummary)(nil),         // 4: warren.v1.VolumeSummary
+	(*ManagerSummary)(nil),        // 5: warren.v1.ManagerSummary
+	(*NodeSummary)(nil),           // 6: warren.v1.NodeSummary
+	(*ServiceSummary)(nil),        // 7: warren.v1.ServiceSummary
+	(*TaskSummary)(nil),           // 8: warren.v1.TaskSummary
+	(*timestamppb.Timestamp)(nil), // 9: google.protobuf.Timestamp
+	(Role)(0),                     // 10: warren.v1.Role
+	(*Condition)(nil),             // 11: warren.v1.Condition
+	(*Manager)(nil),               // 12: warren.v1.Manager
+	(NodeState)(0),                // 13: warren.v1.NodeState
+	(NodeAvailability)(0),         // 14: warren.v1.NodeAvailability
+	(*ServiceProgress)(nil),       // 15: warren.v1.ServiceProgress
+	(RolloutState)(0),             // 16: warren.v1.RolloutState
+	(JobState)(0),                 // 17: warren.v1.JobState
+	(TaskState)(0),                // 18: warren.v1.TaskState
+	(HealthState)(0),              // 19: warren.v1.HealthState
 }
 var file_warren_v1_overview_proto_depIdxs = []int32{
-	6,  // 0: warren.v1.WatchOverviewResponse.now:type_name -> google.protobuf.Timestamp
-	3,  // 1: warren.v1.WatchOverviewResponse.nodes:type_name -> warren.v1.NodeSummary
-	4,  // 2: warren.v1.WatchOverviewResponse.services:type_name -> warren.v1.ServiceSummary
-	5,  // 3: warren.v1.WatchOverviewResponse.tasks:type_name -> warren.v1.TaskSummary
-	7,  // 4: warren.v1.WatchOverviewResponse.role:type_name -> warren.v1.Role
-	8,  // 5: warren.v1.NodeSummary.state:type_name -> warren.v1.NodeState
-	6,  // 6: warren.v1.NodeSummary.since:type_name -> google.protobuf.Timestamp
-	9,  // 7: warren.v1.NodeSummary.availability:type_name -> warren.v1.NodeAvailability
-	10, // 8: warren.v1.NodeSummary.condition:type_name -> warren.v1.Condition
-	0,  // 9: warren.v1.ServiceSummary.kind:type_name -> warren.v1.ServiceKind
-	11, // 10: warren.v1.ServiceSummary.progress:type_name -> warren.v1.ServiceProgress
-	12, // 11: warren.v1.ServiceSummary.rollout:type_name -> warren.v1.RolloutState
-	13, // 12: warren.v1.ServiceSummary.job:type_name -> warren.v1.JobState
-	10, // 13: warren.v1.ServiceSummary.condition:type_name -> warren.v1.Condition
-	14, // 14: warren.v1.TaskSummary.state:type_name -> warren.v1.TaskState
-	6,  // 15: warren.v1.TaskSummary.since:type_name -> google.protobuf.Timestamp
-	15, // 16: warren.v1.TaskSummary.health:type_name -> warren.v1.HealthState
-	1,  // 17: warren.v1.OverviewService.WatchOverview:input_type -> warren.v1.WatchOverviewRequest
-	2,  // 18: warren.v1.OverviewService.WatchOverview:output_type -> warren.v1.WatchOverviewResponse
-	18, // [18:19] is the sub-list for method output_type
-	17, // [17:18] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	9,  // 0: warren.v1.WatchOverviewResponse.now:type_name -> google.protobuf.Timestamp
+	6,  // 1: warren.v1.WatchOverviewResponse.nodes:type_name -> warren.v1.NodeSummary
+	7,  // 2: warren.v1.WatchOverviewResponse.services:type_name -> warren.v1.ServiceSummary
+	8,  // 3: warren.v1.WatchOverviewResponse.tasks:type_name -> warren.v1.TaskSummary
+	10, // 4: warren.v1.WatchOverviewResponse.role:type_name -> warren.v1.Role
+	3,  // 5: warren.v1.WatchOverviewResponse.stacks:type_name -> warren.v1.StackSummary
+	4,  // 6: warren.v1.WatchOverviewResponse.volumes:type_name -> warren.v1.VolumeSummary
+	5,  // 7: warren.v1.WatchOverviewResponse.managers:type_name -> warren.v1.ManagerSummary
+	11, // 8: warren.v1.StackSummary.condition:type_name -> warren.v1.Condition
+	11, // 9: warren.v1.VolumeSummary.condition:type_name -> warren.v1.Condition
+	12, // 10: warren.v1.ManagerSummary.manager:type_name -> warren.v1.Manager
+	13, // 11: warren.v1.NodeSummary.state:type_name -> warren.v1.NodeState
+	9,  // 12: warren.v1.NodeSummary.since:type_name -> google.protobuf.Timestamp
+	14, // 13: warren.v1.NodeSummary.availability:type_name -> warren.v1.NodeAvailability
+	11, // 14: warren.v1.NodeSummary.condition:type_name -> warren.v1.Condition
+	0,  // 15: warren.v1.ServiceSummary.kind:type_name -> warren.v1.ServiceKind
+	15, // 16: warren.v1.ServiceSummary.progress:type_name -> warren.v1.ServiceProgress
+	16, // 17: warren.v1.ServiceSummary.rollout:type_name -> warren.v1.RolloutState
+	17, // 18: warren.v1.ServiceSummary.job:type_name -> warren.v1.JobState
+	11, // 19: warren.v1.ServiceSummary.condition:type_name -> warren.v1.Condition
+	18, // 20: warren.v1.TaskSummary.state:type_name -> warren.v1.TaskState
+	9,  // 21: warren.v1.TaskSummary.since:type_name -> google.protobuf.Timestamp
+	19, // 22: warren.v1.TaskSummary.health:type_name -> warren.v1.HealthState
+	1,  // 23: warren.v1.OverviewService.WatchOverview:input_type -> warren.v1.WatchOverviewRequest
+	2,  // 24: warren.v1.OverviewService.WatchOverview:output_type -> warren.v1.WatchOverviewResponse
+	24, // [24:25] is the sub-list for method output_type
+	23, // [23:24] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_overview_proto_init() }
@@ -753,6 +1017,7 @@ func file_warren_v1_overview_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_cluster_proto_init()
 	file_warren_v1_condition_proto_init()
 	file_warren_v1_health_proto_init()
 	file_warren_v1_job_proto_init()
@@ -765,7 +1030,7 @@ func file_warren_v1_overview_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_overview_proto_rawDesc), len(file_warren_v1_overview_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   5,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

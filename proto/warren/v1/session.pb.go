@@ -4184,7 +4184,9 @@ type UsagePurpose struct {
 	// Only tasks of this service. Empty: all tasks.
 	ServiceId string `protobuf:"bytes,2,opt,name=service_id,json=serviceId,proto3" json:"service_id,omitempty"`
 	// The same as in WatchUsageRequest.
-	MachinesOnly  bool `protobuf:"varint,3,opt,name=machines_only,json=machinesOnly,proto3" json:"machines_only,omitempty"`
+	MachinesOnly bool `protobuf:"varint,3,opt,name=machines_only,json=machinesOnly,proto3" json:"machines_only,omitempty"`
+	// The same as in WatchUsageRequest.
+	ByService     bool `protobuf:"varint,4,opt,name=by_service,json=byService,proto3" json:"by_service,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4236,6 +4238,13 @@ func (x *UsagePurpose) GetServiceId() string {
 func (x *UsagePurpose) GetMachinesOnly() bool {
 	if x != nil {
 		return x.MachinesOnly
+	}
+	return false
+}
+
+func (x *UsagePurpose) GetByService() bool {
+	if x != nil {
+		return x.ByService
 	}
 	return false
 }
@@ -6965,12 +6974,14 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\fPeersPurpose\"A\n" +
 	"\vPingPurpose\x12\x1c\n" +
 	"\taddresses\x18\x01 \x03(\tR\taddresses\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\rR\x05count\"\x89\x01\n" +
+	"\x05count\x18\x02 \x01(\rR\x05count\"\xa8\x01\n" +
 	"\fUsagePurpose\x125\n" +
 	"\binterval\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x1d\n" +
 	"\n" +
 	"service_id\x18\x02 \x01(\tR\tserviceId\x12#\n" +
-	"\rmachines_only\x18\x03 \x01(\bR\fmachinesOnly\"\r\n" +
+	"\rmachines_only\x18\x03 \x01(\bR\fmachinesOnly\x12\x1d\n" +
+	"\n" +
+	"by_service\x18\x04 \x01(\bR\tbyService\"\r\n" +
 	"\vDiskPurpose\"'\n" +
 	"\fPrunePurpose\x12\x17\n" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\"\xb1\x01\n" +

@@ -94,7 +94,11 @@ type WatchUsageRequest struct {
 	// The time between two samples of a node. Default: 1 s.
 	Interval *durationpb.Duration `protobuf:"bytes,3,opt,name=interval,proto3" json:"interval,omitempty"`
 	// Leave out the tasks. The first sample of a node then contains its last hour.
-	MachinesOnly  bool `protobuf:"varint,4,opt,name=machines_only,json=machinesOnly,proto3" json:"machines_only,omitempty"`
+	MachinesOnly bool `protobuf:"varint,4,opt,name=machines_only,json=machinesOnly,proto3" json:"machines_only,omitempty"`
+	// Send the sums of services instead of single tasks, with their web requests. With `service`, the
+	// ingress nodes and the nodes of ended tasks answer too, and the first sample of a node contains
+	// the last hour of this service.
+	ByService     bool `protobuf:"varint,5,opt,name=by_service,json=byService,proto3" json:"by_service,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -153,6 +157,13 @@ func (x *WatchUsageRequest) GetInterval() *durationpb.Duration {
 func (x *WatchUsageRequest) GetMachinesOnly() bool {
 	if x != nil {
 		return x.MachinesOnly
+	}
+	return false
+}
+
+func (x *WatchUsageRequest) GetByService() bool {
+	if x != nil {
+		return x.ByService
 	}
 	return false
 }
@@ -264,15 +275,17 @@ type NodeUsage struct {
 	// Bytes per second that the machine sent to the outside.
 	SentPerSecond uint64       `protobuf:"varint,7,opt,name=sent_per_second,json=sentPerSecond,proto3" json:"sent_per_second,omitempty"`
 	Tasks         []*TaskUsage `protobuf:"bytes,8,rep,name=tasks,proto3" json:"tasks,omitempty"`
-	// With machines_only, in the first sample: one sample for each minute of the last hour, oldest
-	// first. The agent loses them when it restarts.
+	// With machines_only, or with by_service for one service, in the first sample: one sample for each
+	// minute of the last hour, oldest first. The agent loses them when it restarts.
 	History []*NodeUsage `protobuf:"bytes,9,rep,name=history,proto3" json:"history,omitempty"`
 	// Bytes in use on the disk with images and containers. 0 if containerd does not answer.
 	DiskBytes uint64 `protobuf:"varint,10,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
 	// The size of this disk in bytes.
 	TotalDiskBytes uint64 `protobuf:"varint,11,opt,name=total_disk_bytes,json=totalDiskBytes,proto3" json:"total_disk_bytes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Only with by_service. Agents of earlier versions send `tasks` instead.
+	Services      []*ServiceUsage `protobuf:"bytes,12,rep,name=services,proto3" json:"services,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeUsage) Reset() {
@@ -382,6 +395,94 @@ func (x *NodeUsage) GetTotalDiskBytes() uint64 {
 	return 0
 }
 
+func (x *NodeUsage) GetServices() []*ServiceUsage {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+// What the tasks of a service used on one node during one interval, and the web requests that
+// warren-ingress on this node answered for the service.
+type ServiceUsage struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ServiceId string                 `protobuf:"bytes,1,opt,name=service_id,json=serviceId,proto3" json:"service_id,omitempty"`
+	// CPU time, in billionths of a CPU.
+	NanoCpus int64 `protobuf:"varint,2,opt,name=nano_cpus,json=nanoCpus,proto3" json:"nano_cpus,omitempty"`
+	// Memory in use, in bytes.
+	MemoryBytes       uint64  `protobuf:"varint,3,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	RequestsPerSecond float64 `protobuf:"fixed64,4,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
+	// The requests that were answered with a status of 500 or more.
+	ErrorsPerSecond float64 `protobuf:"fixed64,5,opt,name=errors_per_second,json=errorsPerSecond,proto3" json:"errors_per_second,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *ServiceUsage) Reset() {
+	*x = ServiceUsage{}
+	mi := &file_warren_v1_system_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServiceUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServiceUsage) ProtoMessage() {}
+
+func (x *ServiceUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_system_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServiceUsage.ProtoReflect.Descriptor instead.
+func (*ServiceUsage) Descriptor() ([]byte, []int) {
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ServiceUsage) GetServiceId() string {
+	if x != nil {
+		return x.ServiceId
+	}
+	return ""
+}
+
+func (x *ServiceUsage) GetNanoCpus() int64 {
+	if x != nil {
+		return x.NanoCpus
+	}
+	return 0
+}
+
+func (x *ServiceUsage) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *ServiceUsage) GetRequestsPerSecond() float64 {
+	if x != nil {
+		return x.RequestsPerSecond
+	}
+	return 0
+}
+
+func (x *ServiceUsage) GetErrorsPerSecond() float64 {
+	if x != nil {
+		return x.ErrorsPerSecond
+	}
+	return 0
+}
+
 // What a running task used during one interval.
 type TaskUsage struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -409,7 +510,7 @@ type TaskUsage struct {
 
 func (x *TaskUsage) Reset() {
 	*x = TaskUsage{}
-	mi := &file_warren_v1_system_proto_msgTypes[3]
+	mi := &file_warren_v1_system_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -421,7 +522,7 @@ func (x *TaskUsage) String() string {
 func (*TaskUsage) ProtoMessage() {}
 
 func (x *TaskUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[3]
+	mi := &file_warren_v1_system_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -434,7 +535,7 @@ func (x *TaskUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskUsage.ProtoReflect.Descriptor instead.
 func (*TaskUsage) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{3}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *TaskUsage) GetTaskId() string {
@@ -517,7 +618,7 @@ type GetDiskUsageRequest struct {
 
 func (x *GetDiskUsageRequest) Reset() {
 	*x = GetDiskUsageRequest{}
-	mi := &file_warren_v1_system_proto_msgTypes[4]
+	mi := &file_warren_v1_system_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -529,7 +630,7 @@ func (x *GetDiskUsageRequest) String() string {
 func (*GetDiskUsageRequest) ProtoMessage() {}
 
 func (x *GetDiskUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[4]
+	mi := &file_warren_v1_system_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -542,7 +643,7 @@ func (x *GetDiskUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDiskUsageRequest.ProtoReflect.Descriptor instead.
 func (*GetDiskUsageRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{4}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetDiskUsageRequest) GetNodes() []string {
@@ -569,7 +670,7 @@ type GetDiskUsageResponse struct {
 
 func (x *GetDiskUsageResponse) Reset() {
 	*x = GetDiskUsageResponse{}
-	mi := &file_warren_v1_system_proto_msgTypes[5]
+	mi := &file_warren_v1_system_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -581,7 +682,7 @@ func (x *GetDiskUsageResponse) String() string {
 func (*GetDiskUsageResponse) ProtoMessage() {}
 
 func (x *GetDiskUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[5]
+	mi := &file_warren_v1_system_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -594,7 +695,7 @@ func (x *GetDiskUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDiskUsageResponse.ProtoReflect.Descriptor instead.
 func (*GetDiskUsageResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetDiskUsageResponse) GetNodes() uint32 {
@@ -663,7 +764,7 @@ type NodeDisk struct {
 
 func (x *NodeDisk) Reset() {
 	*x = NodeDisk{}
-	mi := &file_warren_v1_system_proto_msgTypes[6]
+	mi := &file_warren_v1_system_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -675,7 +776,7 @@ func (x *NodeDisk) String() string {
 func (*NodeDisk) ProtoMessage() {}
 
 func (x *NodeDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[6]
+	mi := &file_warren_v1_system_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -688,7 +789,7 @@ func (x *NodeDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDisk.ProtoReflect.Descriptor instead.
 func (*NodeDisk) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NodeDisk) GetTotalBytes() uint64 {
@@ -792,7 +893,7 @@ type StoredImage struct {
 
 func (x *StoredImage) Reset() {
 	*x = StoredImage{}
-	mi := &file_warren_v1_system_proto_msgTypes[7]
+	mi := &file_warren_v1_system_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -804,7 +905,7 @@ func (x *StoredImage) String() string {
 func (*StoredImage) ProtoMessage() {}
 
 func (x *StoredImage) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[7]
+	mi := &file_warren_v1_system_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -817,7 +918,7 @@ func (x *StoredImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredImage.ProtoReflect.Descriptor instead.
 func (*StoredImage) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StoredImage) GetNames() []string {
@@ -881,7 +982,7 @@ type PruneImagesRequest struct {
 
 func (x *PruneImagesRequest) Reset() {
 	*x = PruneImagesRequest{}
-	mi := &file_warren_v1_system_proto_msgTypes[8]
+	mi := &file_warren_v1_system_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -893,7 +994,7 @@ func (x *PruneImagesRequest) String() string {
 func (*PruneImagesRequest) ProtoMessage() {}
 
 func (x *PruneImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[8]
+	mi := &file_warren_v1_system_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -906,7 +1007,7 @@ func (x *PruneImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneImagesRequest.ProtoReflect.Descriptor instead.
 func (*PruneImagesRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PruneImagesRequest) GetNodes() []string {
@@ -940,7 +1041,7 @@ type PruneImagesResponse struct {
 
 func (x *PruneImagesResponse) Reset() {
 	*x = PruneImagesResponse{}
-	mi := &file_warren_v1_system_proto_msgTypes[9]
+	mi := &file_warren_v1_system_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -952,7 +1053,7 @@ func (x *PruneImagesResponse) String() string {
 func (*PruneImagesResponse) ProtoMessage() {}
 
 func (x *PruneImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[9]
+	mi := &file_warren_v1_system_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -965,7 +1066,7 @@ func (x *PruneImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneImagesResponse.ProtoReflect.Descriptor instead.
 func (*PruneImagesResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PruneImagesResponse) GetNodes() uint32 {
@@ -1015,7 +1116,7 @@ type PrunedImages struct {
 
 func (x *PrunedImages) Reset() {
 	*x = PrunedImages{}
-	mi := &file_warren_v1_system_proto_msgTypes[10]
+	mi := &file_warren_v1_system_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1027,7 +1128,7 @@ func (x *PrunedImages) String() string {
 func (*PrunedImages) ProtoMessage() {}
 
 func (x *PrunedImages) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[10]
+	mi := &file_warren_v1_system_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1040,7 +1141,7 @@ func (x *PrunedImages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrunedImages.ProtoReflect.Descriptor instead.
 func (*PrunedImages) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PrunedImages) GetImages() []*StoredImage {
@@ -1077,7 +1178,7 @@ type UpgradeNodeRequest struct {
 
 func (x *UpgradeNodeRequest) Reset() {
 	*x = UpgradeNodeRequest{}
-	mi := &file_warren_v1_system_proto_msgTypes[11]
+	mi := &file_warren_v1_system_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1089,7 +1190,7 @@ func (x *UpgradeNodeRequest) String() string {
 func (*UpgradeNodeRequest) ProtoMessage() {}
 
 func (x *UpgradeNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[11]
+	mi := &file_warren_v1_system_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1102,7 +1203,7 @@ func (x *UpgradeNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeNodeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeNodeRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UpgradeNodeRequest) GetNode() string {
@@ -1159,7 +1260,7 @@ type UpgradeNodeResponse struct {
 
 func (x *UpgradeNodeResponse) Reset() {
 	*x = UpgradeNodeResponse{}
-	mi := &file_warren_v1_system_proto_msgTypes[12]
+	mi := &file_warren_v1_system_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1171,7 +1272,7 @@ func (x *UpgradeNodeResponse) String() string {
 func (*UpgradeNodeResponse) ProtoMessage() {}
 
 func (x *UpgradeNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[12]
+	mi := &file_warren_v1_system_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1184,7 +1285,7 @@ func (x *UpgradeNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeNodeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeNodeResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UpgradeNodeResponse) GetProgress() string {
@@ -1218,7 +1319,7 @@ type NodeSoftware struct {
 
 func (x *NodeSoftware) Reset() {
 	*x = NodeSoftware{}
-	mi := &file_warren_v1_system_proto_msgTypes[13]
+	mi := &file_warren_v1_system_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1230,7 +1331,7 @@ func (x *NodeSoftware) String() string {
 func (*NodeSoftware) ProtoMessage() {}
 
 func (x *NodeSoftware) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[13]
+	mi := &file_warren_v1_system_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1243,7 +1344,7 @@ func (x *NodeSoftware) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSoftware.ProtoReflect.Descriptor instead.
 func (*NodeSoftware) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *NodeSoftware) GetPackages() []*NodePackage {
@@ -1287,7 +1388,7 @@ type NodePackage struct {
 
 func (x *NodePackage) Reset() {
 	*x = NodePackage{}
-	mi := &file_warren_v1_system_proto_msgTypes[14]
+	mi := &file_warren_v1_system_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1299,7 +1400,7 @@ func (x *NodePackage) String() string {
 func (*NodePackage) ProtoMessage() {}
 
 func (x *NodePackage) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[14]
+	mi := &file_warren_v1_system_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1312,7 +1413,7 @@ func (x *NodePackage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePackage.ProtoReflect.Descriptor instead.
 func (*NodePackage) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NodePackage) GetName() string {
@@ -1347,7 +1448,7 @@ type PackageVersion struct {
 
 func (x *PackageVersion) Reset() {
 	*x = PackageVersion{}
-	mi := &file_warren_v1_system_proto_msgTypes[15]
+	mi := &file_warren_v1_system_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1359,7 +1460,7 @@ func (x *PackageVersion) String() string {
 func (*PackageVersion) ProtoMessage() {}
 
 func (x *PackageVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[15]
+	mi := &file_warren_v1_system_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1372,7 +1473,7 @@ func (x *PackageVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackageVersion.ProtoReflect.Descriptor instead.
 func (*PackageVersion) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PackageVersion) GetVersion() string {
@@ -1393,19 +1494,21 @@ var File_warren_v1_system_proto protoreflect.FileDescriptor
 
 const file_warren_v1_system_proto_rawDesc = "" +
 	"\n" +
-	"\x16warren/v1/system.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\"\xd1\x01\n" +
+	"\x16warren/v1/system.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\"\xf0\x01\n" +
 	"\x11WatchUsageRequest\x12(\n" +
 	"\x05nodes\x18\x01 \x03(\tB\x12\xbaH\x0f\x92\x01\f\x10\x90N\"\ar\x05\x10\x01\x18\x80\x02R\x05nodes\x12\"\n" +
 	"\aservice\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\aservice\x12I\n" +
 	"\binterval\x18\x03 \x01(\v2\x19.google.protobuf.DurationB\x12\xbaH\x0f\xaa\x01\f\"\x03\b\x90\x1c2\x05\x10\x80\x84\xaf_R\binterval\x12#\n" +
-	"\rmachines_only\x18\x04 \x01(\bR\fmachinesOnly\"\xb5\x01\n" +
+	"\rmachines_only\x18\x04 \x01(\bR\fmachinesOnly\x12\x1d\n" +
+	"\n" +
+	"by_service\x18\x05 \x01(\bR\tbyService\"\xb5\x01\n" +
 	"\x12WatchUsageResponse\x12\x14\n" +
 	"\x05nodes\x18\x01 \x01(\rR\x05nodes\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1a\n" +
 	"\bhostname\x18\x03 \x01(\tR\bhostname\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\x12*\n" +
 	"\x05usage\x18\x05 \x01(\v2\x14.warren.v1.NodeUsageR\x05usage\x12\x12\n" +
-	"\x04gone\x18\x06 \x01(\bR\x04gone\"\xe0\x03\n" +
+	"\x04gone\x18\x06 \x01(\bR\x04gone\"\xa1\x04\n" +
 	"\tNodeUsage\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1b\n" +
 	"\tnano_cpus\x18\x02 \x01(\x03R\bnanoCpus\x12&\n" +
@@ -1420,7 +1523,16 @@ const file_warren_v1_system_proto_rawDesc = "" +
 	"\n" +
 	"disk_bytes\x18\n" +
 	" \x01(\x04R\tdiskBytes\x12(\n" +
-	"\x10total_disk_bytes\x18\v \x01(\x04R\x0etotalDiskBytes\"\x9e\x03\n" +
+	"\x10total_disk_bytes\x18\v \x01(\x04R\x0etotalDiskBytes\x12?\n" +
+	"\bservices\x18\f \x03(\v2\x17.warren.v1.ServiceUsageB\n" +
+	"\xbaH\a\x92\x01\x04\x10\xa0\x8d\x06R\bservices\"\xc9\x01\n" +
+	"\fServiceUsage\x12\x1d\n" +
+	"\n" +
+	"service_id\x18\x01 \x01(\tR\tserviceId\x12\x1b\n" +
+	"\tnano_cpus\x18\x02 \x01(\x03R\bnanoCpus\x12!\n" +
+	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\x12.\n" +
+	"\x13requests_per_second\x18\x04 \x01(\x01R\x11requestsPerSecond\x12*\n" +
+	"\x11errors_per_second\x18\x05 \x01(\x01R\x0ferrorsPerSecond\"\x9e\x03\n" +
 	"\tTaskUsage\x12\x17\n" +
 	"\atask_id\x18\x01 \x01(\tR\x06taskId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -1543,56 +1655,58 @@ func file_warren_v1_system_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_system_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_warren_v1_system_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_warren_v1_system_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_warren_v1_system_proto_goTypes = []any{
 	(UpgradeStep)(0),              // 0: warren.v1.UpgradeStep
 	(*WatchUsageRequest)(nil),     // 1: warren.v1.WatchUsageRequest
 	(*WatchUsageResponse)(nil),    // 2: warren.v1.WatchUsageResponse
 	(*NodeUsage)(nil),             // 3: warren.v1.NodeUsage
-	(*TaskUsage)(nil),             // 4: warren.v1.TaskUsage
-	(*GetDiskUsageRequest)(nil),   // 5: warren.v1.GetDiskUsageRequest
-	(*GetDiskUsageResponse)(nil),  // 6: warren.v1.GetDiskUsageResponse
-	(*NodeDisk)(nil),              // 7: warren.v1.NodeDisk
-	(*StoredImage)(nil),           // 8: warren.v1.StoredImage
-	(*PruneImagesRequest)(nil),    // 9: warren.v1.PruneImagesRequest
-	(*PruneImagesResponse)(nil),   // 10: warren.v1.PruneImagesResponse
-	(*PrunedImages)(nil),          // 11: warren.v1.PrunedImages
-	(*UpgradeNodeRequest)(nil),    // 12: warren.v1.UpgradeNodeRequest
-	(*UpgradeNodeResponse)(nil),   // 13: warren.v1.UpgradeNodeResponse
-	(*NodeSoftware)(nil),          // 14: warren.v1.NodeSoftware
-	(*NodePackage)(nil),           // 15: warren.v1.NodePackage
-	(*PackageVersion)(nil),        // 16: warren.v1.PackageVersion
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
+	(*ServiceUsage)(nil),          // 4: warren.v1.ServiceUsage
+	(*TaskUsage)(nil),             // 5: warren.v1.TaskUsage
+	(*GetDiskUsageRequest)(nil),   // 6: warren.v1.GetDiskUsageRequest
+	(*GetDiskUsageResponse)(nil),  // 7: warren.v1.GetDiskUsageResponse
+	(*NodeDisk)(nil),              // 8: warren.v1.NodeDisk
+	(*StoredImage)(nil),           // 9: warren.v1.StoredImage
+	(*PruneImagesRequest)(nil),    // 10: warren.v1.PruneImagesRequest
+	(*PruneImagesResponse)(nil),   // 11: warren.v1.PruneImagesResponse
+	(*PrunedImages)(nil),          // 12: warren.v1.PrunedImages
+	(*UpgradeNodeRequest)(nil),    // 13: warren.v1.UpgradeNodeRequest
+	(*UpgradeNodeResponse)(nil),   // 14: warren.v1.UpgradeNodeResponse
+	(*NodeSoftware)(nil),          // 15: warren.v1.NodeSoftware
+	(*NodePackage)(nil),           // 16: warren.v1.NodePackage
+	(*PackageVersion)(nil),        // 17: warren.v1.PackageVersion
+	(*durationpb.Duration)(nil),   // 18: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 19: google.protobuf.Timestamp
 }
 var file_warren_v1_system_proto_depIdxs = []int32{
-	17, // 0: warren.v1.WatchUsageRequest.interval:type_name -> google.protobuf.Duration
+	18, // 0: warren.v1.WatchUsageRequest.interval:type_name -> google.protobuf.Duration
 	3,  // 1: warren.v1.WatchUsageResponse.usage:type_name -> warren.v1.NodeUsage
-	18, // 2: warren.v1.NodeUsage.at:type_name -> google.protobuf.Timestamp
-	4,  // 3: warren.v1.NodeUsage.tasks:type_name -> warren.v1.TaskUsage
+	19, // 2: warren.v1.NodeUsage.at:type_name -> google.protobuf.Timestamp
+	5,  // 3: warren.v1.NodeUsage.tasks:type_name -> warren.v1.TaskUsage
 	3,  // 4: warren.v1.NodeUsage.history:type_name -> warren.v1.NodeUsage
-	7,  // 5: warren.v1.GetDiskUsageResponse.disk:type_name -> warren.v1.NodeDisk
-	8,  // 6: warren.v1.NodeDisk.images:type_name -> warren.v1.StoredImage
-	18, // 7: warren.v1.StoredImage.unused_since:type_name -> google.protobuf.Timestamp
-	11, // 8: warren.v1.PruneImagesResponse.pruned:type_name -> warren.v1.PrunedImages
-	8,  // 9: warren.v1.PrunedImages.images:type_name -> warren.v1.StoredImage
-	0,  // 10: warren.v1.UpgradeNodeRequest.step:type_name -> warren.v1.UpgradeStep
-	14, // 11: warren.v1.UpgradeNodeResponse.software:type_name -> warren.v1.NodeSoftware
-	15, // 12: warren.v1.NodeSoftware.packages:type_name -> warren.v1.NodePackage
-	16, // 13: warren.v1.NodePackage.versions:type_name -> warren.v1.PackageVersion
-	1,  // 14: warren.v1.SystemService.WatchUsage:input_type -> warren.v1.WatchUsageRequest
-	5,  // 15: warren.v1.SystemService.GetDiskUsage:input_type -> warren.v1.GetDiskUsageRequest
-	9,  // 16: warren.v1.SystemService.PruneImages:input_type -> warren.v1.PruneImagesRequest
-	12, // 17: warren.v1.SystemService.UpgradeNode:input_type -> warren.v1.UpgradeNodeRequest
-	2,  // 18: warren.v1.SystemService.WatchUsage:output_type -> warren.v1.WatchUsageResponse
-	6,  // 19: warren.v1.SystemService.GetDiskUsage:output_type -> warren.v1.GetDiskUsageResponse
-	10, // 20: warren.v1.SystemService.PruneImages:output_type -> warren.v1.PruneImagesResponse
-	13, // 21: warren.v1.SystemService.UpgradeNode:output_type -> warren.v1.UpgradeNodeResponse
-	18, // [18:22] is the sub-list for method output_type
-	14, // [14:18] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	4,  // 5: warren.v1.NodeUsage.services:type_name -> warren.v1.ServiceUsage
+	8,  // 6: warren.v1.GetDiskUsageResponse.disk:type_name -> warren.v1.NodeDisk
+	9,  // 7: warren.v1.NodeDisk.images:type_name -> warren.v1.StoredImage
+	19, // 8: warren.v1.StoredImage.unused_since:type_name -> google.protobuf.Timestamp
+	12, // 9: warren.v1.PruneImagesResponse.pruned:type_name -> warren.v1.PrunedImages
+	9,  // 10: warren.v1.PrunedImages.images:type_name -> warren.v1.StoredImage
+	0,  // 11: warren.v1.UpgradeNodeRequest.step:type_name -> warren.v1.UpgradeStep
+	15, // 12: warren.v1.UpgradeNodeResponse.software:type_name -> warren.v1.NodeSoftware
+	16, // 13: warren.v1.NodeSoftware.packages:type_name -> warren.v1.NodePackage
+	17, // 14: warren.v1.NodePackage.versions:type_name -> warren.v1.PackageVersion
+	1,  // 15: warren.v1.SystemService.WatchUsage:input_type -> warren.v1.WatchUsageRequest
+	6,  // 16: warren.v1.SystemService.GetDiskUsage:input_type -> warren.v1.GetDiskUsageRequest
+	10, // 17: warren.v1.SystemService.PruneImages:input_type -> warren.v1.PruneImagesRequest
+	13, // 18: warren.v1.SystemService.UpgradeNode:input_type -> warren.v1.UpgradeNodeRequest
+	2,  // 19: warren.v1.SystemService.WatchUsage:output_type -> warren.v1.WatchUsageResponse
+	7,  // 20: warren.v1.SystemService.GetDiskUsage:output_type -> warren.v1.GetDiskUsageResponse
+	11, // 21: warren.v1.SystemService.PruneImages:output_type -> warren.v1.PruneImagesResponse
+	14, // 22: warren.v1.SystemService.UpgradeNode:output_type -> warren.v1.UpgradeNodeResponse
+	19, // [19:23] is the sub-list for method output_type
+	15, // [15:19] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_system_proto_init() }
@@ -1601,14 +1715,14 @@ func file_warren_v1_system_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
-	file_warren_v1_system_proto_msgTypes[3].OneofWrappers = []any{}
+	file_warren_v1_system_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_system_proto_rawDesc), len(file_warren_v1_system_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -41,8 +41,8 @@ var (
 
 // OverviewServiceClient is a client for the warren.v1.OverviewService service.
 type OverviewServiceClient interface {
-	// Sends summaries of all nodes, services and tasks, and then of those that have changed. Changes
-	// within 50 ms come together.
+	// Sends summaries of all nodes, services, tasks, stacks, volumes and managers, and then of those
+	// that have changed. Changes within 50 ms come together, in large clusters those of a longer time.
 	WatchOverview(context.Context, *v1.WatchOverviewRequest) (OverviewServiceWatchOverviewClientStream, error)
 }
 
@@ -75,8 +75,8 @@ func (s OverviewServiceWatchOverviewClientStream) Close() error {
 
 // OverviewServiceHandler is an implementation of the warren.v1.OverviewService service.
 type OverviewServiceHandler interface {
-	// Sends summaries of all nodes, services and tasks, and then of those that have changed. Changes
-	// within 50 ms come together.
+	// Sends summaries of all nodes, services, tasks, stacks, volumes and managers, and then of those
+	// that have changed. Changes within 50 ms come together, in large clusters those of a longer time.
 	WatchOverview(context.Context, *v1.WatchOverviewRequest, OverviewServiceWatchOverviewServerStream) error
 }
 

@@ -8,6 +8,8 @@ import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import { file_google_protobuf_timestamp } from "@bufbuild/protobuf/wkt";
 import type { Role } from "./access_pb.ts";
 import { file_warren_v1_access } from "./access_pb.ts";
+import type { Manager } from "./cluster_pb.ts";
+import { file_warren_v1_cluster } from "./cluster_pb.ts";
 import type { Condition } from "./condition_pb.ts";
 import { file_warren_v1_condition } from "./condition_pb.ts";
 import type { HealthState } from "./health_pb.ts";
@@ -26,7 +28,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/overview.proto.
  */
 export const file_warren_v1_overview: GenFile = /*@__PURE__*/
-  fileDesc("Chh3YXJyZW4vdjEvb3ZlcnZpZXcucHJvdG8SCXdhcnJlbi52MSIWChRXYXRjaE92ZXJ2aWV3UmVxdWVzdCKZAgoVV2F0Y2hPdmVydmlld1Jlc3BvbnNlEg0KBXJlc2V0GAEgASgIEgwKBG1vcmUYAiABKAgSJwoDbm93GAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIlCgVub2RlcxgEIAMoCzIWLndhcnJlbi52MS5Ob2RlU3VtbWFyeRIrCghzZXJ2aWNlcxgFIAMoCzIZLndhcnJlbi52MS5TZXJ2aWNlU3VtbWFyeRIlCgV0YXNrcxgGIAMoCzIWLndhcnJlbi52MS5UYXNrU3VtbWFyeRIPCgdyZW1vdmVkGAcgAygJEh0KBHJvbGUYCCABKA4yDy53YXJyZW4udjEuUm9sZRIPCgdjbHVzdGVyGAkgASgJIswCCgtOb2RlU3VtbWFyeRIKCgJpZBgBIAEoCRIQCghob3N0bmFtZRgCIAEoCRIjCgVzdGF0ZRgDIAEoDjIULndhcnJlbi52MS5Ob2RlU3RhdGUSKQoFc2luY2UYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEjEKDGF2YWlsYWJpbGl0eRgFIAEoDjIbLndhcnJlbi52MS5Ob2RlQXZhaWxhYmlsaXR5Eg8KB21hbmFnZXIYBiABKAgSDAoEYWRkchgHIAEoCRIVCg1hZ2VudF92ZXJzaW9uGAggASgJEhEKCW5hbm9fY3B1cxgJIAEoAxIUCgxtZW1vcnlfYnl0ZXMYCiABKAMSFAoMZGlza19wZXJjZW50GAsgASgNEicKCWNvbmRpdGlvbhgMIAEoCzIULndhcnJlbi52MS5Db25kaXRpb24iowIKDlNlcnZpY2VTdW1tYXJ5EgoKAmlkGAEgASgJEgwKBG5hbWUYAiABKAkSDQoFc3RhY2sYAyABKAkSJAoEa2luZBgEIAEoDjIWLndhcnJlbi52MS5TZXJ2aWNlS2luZBINCgVpbWFnZRgFIAEoCRIsCghwcm9ncmVzcxgGIAEoCzIaLndhcnJlbi52MS5TZXJ2aWNlUHJvZ3Jlc3MSKAoHcm9sbG91dBgHIAEoDjIXLndhcnJlbi52MS5Sb2xsb3V0U3RhdGUSEAoIcmV2aXNpb24YCCABKAQSIAoDam9iGAkgASgOMhMud2FycmVuLnYxLkpvYlN0YXRlEicKCWNvbmRpdGlvbhgKIAEoCzIULndhcnJlbi52MS5Db25kaXRpb24ioQIKC1Rhc2tTdW1tYXJ5EgoKAmlkGAEgASgJEgwKBG5hbWUYAiABKAkSEgoKc2VydmljZV9pZBgDIAEoCRIPCgdub2RlX2lkGAQgASgJEiMKBXN0YXRlGAUgASgOMhQud2FycmVuLnYxLlRhc2tTdGF0ZRIpCgVzaW5jZRgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASJgoGaGVhbHRoGAcgASgOMhYud2FycmVuLnYxLkhlYWx0aFN0YXRlEg8KB2F0dGVtcHQYCCABKA0SEAoIcmV2aXNpb24YCSABKAQSFAoMbWVtb3J5X2J5dGVzGAogASgDEg8KB21lc3NhZ2UYCyABKAkSEQoJbm9kZV9kb3duGAwgASgIKncKC1NlcnZpY2VLaW5kEhwKGFNFUlZJQ0VfS0lORF9VTlNQRUNJRklFRBAAEhsKF1NFUlZJQ0VfS0lORF9SRVBMSUNBVEVEEAESFwoTU0VSVklDRV9LSU5EX0dMT0JBTBACEhQKEFNFUlZJQ0VfS0lORF9KT0IQAzJyCg9PdmVydmlld1NlcnZpY2USXwoNV2F0Y2hPdmVydmlldxIfLndhcnJlbi52MS5XYXRjaE92ZXJ2aWV3UmVxdWVzdBogLndhcnJlbi52MS5XYXRjaE92ZXJ2aWV3UmVzcG9uc2UiCcqlGQUKAwECAzABQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_condition, file_warren_v1_health, file_warren_v1_job, file_warren_v1_node, file_warren_v1_service, file_warren_v1_task]);
+  fileDesc("Chh3YXJyZW4vdjEvb3ZlcnZpZXcucHJvdG8SCXdhcnJlbi52MSIWChRXYXRjaE92ZXJ2aWV3UmVxdWVzdCKaAwoVV2F0Y2hPdmVydmlld1Jlc3BvbnNlEg0KBXJlc2V0GAEgASgIEgwKBG1vcmUYAiABKAgSJwoDbm93GAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIlCgVub2RlcxgEIAMoCzIWLndhcnJlbi52MS5Ob2RlU3VtbWFyeRIrCghzZXJ2aWNlcxgFIAMoCzIZLndhcnJlbi52MS5TZXJ2aWNlU3VtbWFyeRIlCgV0YXNrcxgGIAMoCzIWLndhcnJlbi52MS5UYXNrU3VtbWFyeRIPCgdyZW1vdmVkGAcgAygJEh0KBHJvbGUYCCABKA4yDy53YXJyZW4udjEuUm9sZRIPCgdjbHVzdGVyGAkgASgJEicKBnN0YWNrcxgKIAMoCzIXLndhcnJlbi52MS5TdGFja1N1bW1hcnkSKQoHdm9sdW1lcxgLIAMoCzIYLndhcnJlbi52MS5Wb2x1bWVTdW1tYXJ5EisKCG1hbmFnZXJzGAwgAygLMhkud2FycmVuLnYxLk1hbmFnZXJTdW1tYXJ5ImEKDFN0YWNrU3VtbWFyeRIKCgJpZBgBIAEoCRIMCgRuYW1lGAIgASgJEg4KBmRlcGxveRgDIAEoBBInCgljb25kaXRpb24YBCABKAsyFC53YXJyZW4udjEuQ29uZGl0aW9uImQKDVZvbHVtZVN1bW1hcnkSCgoCaWQYASABKAkSDAoEbmFtZRgCIAEoCRIQCghub2RlX2lkcxgDIAMoCRInCgljb25kaXRpb24YBCABKAsyFC53YXJyZW4udjEuQ29uZGl0aW9uIkEKDk1hbmFnZXJTdW1tYXJ5EgoKAmlkGAEgASgJEiMKB21hbmFnZXIYAiABKAsyEi53YXJyZW4udjEuTWFuYWdlciLMAgoLTm9kZVN1bW1hcnkSCgoCaWQYASABKAkSEAoIaG9zdG5hbWUYAiABKAkSIwoFc3RhdGUYAyABKA4yFC53YXJyZW4udjEuTm9kZVN0YXRlEikKBXNpbmNlGAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIxCgxhdmFpbGFiaWxpdHkYBSABKA4yGy53YXJyZW4udjEuTm9kZUF2YWlsYWJpbGl0eRIPCgdtYW5hZ2VyGAYgASgIEgwKBGFkZHIYByABKAkSFQoNYWdlbnRfdmVyc2lvbhgIIAEoCRIRCgluYW5vX2NwdXMYCSABKAMSFAoMbWVtb3J5X2J5dGVzGAogASgDEhQKDGRpc2tfcGVyY2VudBgLIAEoDRInCgljb25kaXRpb24YDCABKAsyFC53YXJyZW4udjEuQ29uZGl0aW9uIsICCg5TZXJ2aWNlU3VtbWFyeRIKCgJpZBgBIAEoCRIMCgRuYW1lGAIgASgJEg0KBXN0YWNrGAMgASgJEiQKBGtpbmQYBCABKA4yFi53YXJyZW4udjEuU2VydmljZUtpbmQSDQoFaW1hZ2UYBSABKAkSLAoIcHJvZ3Jlc3MYBiABKAsyGi53YXJyZW4udjEuU2VydmljZVByb2dyZXNzEigKB3JvbGxvdXQYByABKA4yFy53YXJyZW4udjEuUm9sbG91dFN0YXRlEhAKCHJldmlzaW9uGAggASgEEiAKA2pvYhgJIAEoDjITLndhcnJlbi52MS5Kb2JTdGF0ZRInCgljb25kaXRpb24YCiABKAsyFC53YXJyZW4udjEuQ29uZGl0aW9uEg0KBXBvcnRzGAsgAygJEg4KBnJvdXRlcxgMIAMoCSKhAgoLVGFza1N1bW1hcnkSCgoCaWQYASABKAkSDAoEbmFtZRgCIAEoCRISCgpzZXJ2aWNlX2lkGAMgASgJEg8KB25vZGVfaWQYBCABKAkSIwoFc3RhdGUYBSABKA4yFC53YXJyZW4udjEuVGFza1N0YXRlEikKBXNpbmNlGAYgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBImCgZoZWFsdGgYByABKA4yFi53YXJyZW4udjEuSGVhbHRoU3RhdGUSDwoHYXR0ZW1wdBgIIAEoDRIQCghyZXZpc2lvbhgJIAEoBBIUCgxtZW1vcnlfYnl0ZXMYCiABKAMSDwoHbWVzc2FnZRgLIAEoCRIRCglub2RlX2Rvd24YDCABKAgqdwoLU2VydmljZUtpbmQSHAoYU0VSVklDRV9LSU5EX1VOU1BFQ0lGSUVEEAASGwoXU0VSVklDRV9LSU5EX1JFUExJQ0FURUQQARIXChNTRVJWSUNFX0tJTkRfR0xPQkFMEAISFAoQU0VSVklDRV9LSU5EX0pPQhADMnIKD092ZXJ2aWV3U2VydmljZRJfCg1XYXRjaE92ZXJ2aWV3Eh8ud2FycmVuLnYxLldhdGNoT3ZlcnZpZXdSZXF1ZXN0GiAud2FycmVuLnYxLldhdGNoT3ZlcnZpZXdSZXNwb25zZSIJyqUZBQoDAQIDMAFCM1oxZ2l0aHViLmNvbS9jdWVtYnkvd2FycmVuL3Byb3RvL3dhcnJlbi92MTt3YXJyZW52MWIGcHJvdG8z", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_cluster, file_warren_v1_condition, file_warren_v1_health, file_warren_v1_job, file_warren_v1_node, file_warren_v1_service, file_warren_v1_task]);
 
 /**
  * @generated from message warren.v1.WatchOverviewRequest
@@ -86,7 +88,7 @@ export type WatchOverviewResponse = Message<"warren.v1.WatchOverviewResponse"> &
   tasks: TaskSummary[];
 
   /**
-   * The ids of nodes, services and tasks that are not part of the overview any more.
+   * The ids of the summaries that are not part of the overview any more.
    *
    * @generated from field: repeated string removed = 7;
    */
@@ -105,6 +107,21 @@ export type WatchOverviewResponse = Message<"warren.v1.WatchOverviewResponse"> &
    * @generated from field: string cluster = 9;
    */
   cluster: string;
+
+  /**
+   * @generated from field: repeated warren.v1.StackSummary stacks = 10;
+   */
+  stacks: StackSummary[];
+
+  /**
+   * @generated from field: repeated warren.v1.VolumeSummary volumes = 11;
+   */
+  volumes: VolumeSummary[];
+
+  /**
+   * @generated from field: repeated warren.v1.ManagerSummary managers = 12;
+   */
+  managers: ManagerSummary[];
 };
 
 /**
@@ -113,6 +130,102 @@ export type WatchOverviewResponse = Message<"warren.v1.WatchOverviewResponse"> &
  */
 export const WatchOverviewResponseSchema: GenMessage<WatchOverviewResponse> = /*@__PURE__*/
   messageDesc(file_warren_v1_overview, 1);
+
+/**
+ * @generated from message warren.v1.StackSummary
+ */
+export type StackSummary = Message<"warren.v1.StackSummary"> & {
+  /**
+   * "stack/" and the name.
+   *
+   * @generated from field: string id = 1;
+   */
+  id: string;
+
+  /**
+   * @generated from field: string name = 2;
+   */
+  name: string;
+
+  /**
+   * The number of the current deploy.
+   *
+   * @generated from field: uint64 deploy = 3;
+   */
+  deploy: bigint;
+
+  /**
+   * @generated from field: warren.v1.Condition condition = 4;
+   */
+  condition?: Condition | undefined;
+};
+
+/**
+ * Describes the message warren.v1.StackSummary.
+ * Use `create(StackSummarySchema)` to create a new message.
+ */
+export const StackSummarySchema: GenMessage<StackSummary> = /*@__PURE__*/
+  messageDesc(file_warren_v1_overview, 2);
+
+/**
+ * @generated from message warren.v1.VolumeSummary
+ */
+export type VolumeSummary = Message<"warren.v1.VolumeSummary"> & {
+  /**
+   * "volume/" and the id of the volume.
+   *
+   * @generated from field: string id = 1;
+   */
+  id: string;
+
+  /**
+   * @generated from field: string name = 2;
+   */
+  name: string;
+
+  /**
+   * The nodes that have a copy of the volume.
+   *
+   * @generated from field: repeated string node_ids = 3;
+   */
+  nodeIds: string[];
+
+  /**
+   * @generated from field: warren.v1.Condition condition = 4;
+   */
+  condition?: Condition | undefined;
+};
+
+/**
+ * Describes the message warren.v1.VolumeSummary.
+ * Use `create(VolumeSummarySchema)` to create a new message.
+ */
+export const VolumeSummarySchema: GenMessage<VolumeSummary> = /*@__PURE__*/
+  messageDesc(file_warren_v1_overview, 3);
+
+/**
+ * @generated from message warren.v1.ManagerSummary
+ */
+export type ManagerSummary = Message<"warren.v1.ManagerSummary"> & {
+  /**
+   * "manager/" and the id of the manager.
+   *
+   * @generated from field: string id = 1;
+   */
+  id: string;
+
+  /**
+   * @generated from field: warren.v1.Manager manager = 2;
+   */
+  manager?: Manager | undefined;
+};
+
+/**
+ * Describes the message warren.v1.ManagerSummary.
+ * Use `create(ManagerSummarySchema)` to create a new message.
+ */
+export const ManagerSummarySchema: GenMessage<ManagerSummary> = /*@__PURE__*/
+  messageDesc(file_warren_v1_overview, 4);
 
 /**
  * @generated from message warren.v1.NodeSummary
@@ -192,7 +305,7 @@ export type NodeSummary = Message<"warren.v1.NodeSummary"> & {
  * Use `create(NodeSummarySchema)` to create a new message.
  */
 export const NodeSummarySchema: GenMessage<NodeSummary> = /*@__PURE__*/
-  messageDesc(file_warren_v1_overview, 2);
+  messageDesc(file_warren_v1_overview, 5);
 
 /**
  * @generated from message warren.v1.ServiceSummary
@@ -257,6 +370,20 @@ export type ServiceSummary = Message<"warren.v1.ServiceSummary"> & {
    * @generated from field: warren.v1.Condition condition = 10;
    */
   condition?: Condition | undefined;
+
+  /**
+   * The published ports, as 8080:80 or 53:53/udp.
+   *
+   * @generated from field: repeated string ports = 11;
+   */
+  ports: string[];
+
+  /**
+   * The addresses of the routes, such as https://shop.example.com/api.
+   *
+   * @generated from field: repeated string routes = 12;
+   */
+  routes: string[];
 };
 
 /**
@@ -264,7 +391,7 @@ export type ServiceSummary = Message<"warren.v1.ServiceSummary"> & {
  * Use `create(ServiceSummarySchema)` to create a new message.
  */
 export const ServiceSummarySchema: GenMessage<ServiceSummary> = /*@__PURE__*/
-  messageDesc(file_warren_v1_overview, 3);
+  messageDesc(file_warren_v1_overview, 6);
 
 /**
  * @generated from message warren.v1.TaskSummary
@@ -348,7 +475,7 @@ export type TaskSummary = Message<"warren.v1.TaskSummary"> & {
  * Use `create(TaskSummarySchema)` to create a new message.
  */
 export const TaskSummarySchema: GenMessage<TaskSummary> = /*@__PURE__*/
-  messageDesc(file_warren_v1_overview, 4);
+  messageDesc(file_warren_v1_overview, 7);
 
 /**
  * @generated from enum warren.v1.ServiceKind
@@ -390,8 +517,8 @@ export const ServiceKindSchema: GenEnum<ServiceKind> = /*@__PURE__*/
  */
 export const OverviewService: GenService<{
   /**
-   * Sends summaries of all nodes, services and tasks, and then of those that have changed. Changes
-   * within 50 ms come together.
+   * Sends summaries of all nodes, services, tasks, stacks, volumes and managers, and then of those
+   * that have changed. Changes within 50 ms come together, in large clusters those of a longer time.
    *
    * @generated from rpc warren.v1.OverviewService.WatchOverview
    */

@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/system.proto.
  */
 export const file_warren_v1_system: GenFile = /*@__PURE__*/
-  fileDesc("ChZ3YXJyZW4vdjEvc3lzdGVtLnByb3RvEgl3YXJyZW4udjEidwoRV2F0Y2hVc2FnZVJlcXVlc3QSDQoFbm9kZXMYASADKAkSDwoHc2VydmljZRgCIAEoCRIrCghpbnRlcnZhbBgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIVCg1tYWNoaW5lc19vbmx5GAQgASgIIogBChJXYXRjaFVzYWdlUmVzcG9uc2USDQoFbm9kZXMYASABKA0SDwoHbm9kZV9pZBgCIAEoCRIQCghob3N0bmFtZRgDIAEoCRINCgVlcnJvchgEIAEoCRIjCgV1c2FnZRgFIAEoCzIULndhcnJlbi52MS5Ob2RlVXNhZ2USDAoEZ29uZRgGIAEoCCLBAgoJTm9kZVVzYWdlEiYKAmF0GAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIRCgluYW5vX2NwdXMYAiABKAMSFwoPdG90YWxfbmFub19jcHVzGAMgASgDEhQKDG1lbW9yeV9ieXRlcxgEIAEoBBIaChJ0b3RhbF9tZW1vcnlfYnl0ZXMYBSABKAQSGwoTcmVjZWl2ZWRfcGVyX3NlY29uZBgGIAEoBBIXCg9zZW50X3Blcl9zZWNvbmQYByABKAQSIwoFdGFza3MYCCADKAsyFC53YXJyZW4udjEuVGFza1VzYWdlEiUKB2hpc3RvcnkYCSADKAsyFC53YXJyZW4udjEuTm9kZVVzYWdlEhIKCmRpc2tfYnl0ZXMYCiABKAQSGAoQdG90YWxfZGlza19ieXRlcxgLIAEoBCKeAgoJVGFza1VzYWdlEg8KB3Rhc2tfaWQYASABKAkSDAoEbmFtZRgCIAEoCRISCgpzZXJ2aWNlX2lkGAMgASgJEhQKDHNlcnZpY2VfbmFtZRgEIAEoCRIRCgluYW5vX2NwdXMYBSABKAMSFwoPbGltaXRfbmFub19jcHVzGAYgASgDEhQKDG1lbW9yeV9ieXRlcxgHIAEoBBIaChJsaW1pdF9tZW1vcnlfYnl0ZXMYCCABKAQSIAoTcmVjZWl2ZWRfcGVyX3NlY29uZBgJIAEoBEgAiAEBEhwKD3NlbnRfcGVyX3NlY29uZBgKIAEoBEgBiAEBQhYKFF9yZWNlaXZlZF9wZXJfc2Vjb25kQhIKEF9zZW50X3Blcl9zZWNvbmQiJAoTR2V0RGlza1VzYWdlUmVxdWVzdBINCgVub2RlcxgBIAMoCSJ6ChRHZXREaXNrVXNhZ2VSZXNwb25zZRINCgVub2RlcxgBIAEoDRIPCgdub2RlX2lkGAIgASgJEhAKCGhvc3RuYW1lGAMgASgJEg0KBWVycm9yGAQgASgJEiEKBGRpc2sYBSABKAsyEy53YXJyZW4udjEuTm9kZURpc2silAIKCE5vZGVEaXNrEhMKC3RvdGFsX2J5dGVzGAEgASgEEhIKCmZyZWVfYnl0ZXMYAiABKAQSEwoLaW1hZ2VfYnl0ZXMYAyABKAQSHwoXcmVjbGFpbWFibGVfaW1hZ2VfYnl0ZXMYBCABKAQSJgoGaW1hZ2VzGAUgAygLMhYud2FycmVuLnYxLlN0b3JlZEltYWdlEhIKCmNvbnRhaW5lcnMYBiABKA0SFwoPY29udGFpbmVyX2J5dGVzGAcgASgEEg8KB291dHB1dHMYCCABKA0SFAoMb3V0cHV0X2J5dGVzGAkgASgEEhIKCmRhdGFfYnl0ZXMYCiABKAQSGQoRa2VwdF9vdXRwdXRfYnl0ZXMYCyABKAQimQEKC1N0b3JlZEltYWdlEg0KBW5hbWVzGAEgAygJEg4KBmRpZ2VzdBgCIAEoCRINCgVieXRlcxgDIAEoBBIMCgR1c2VkGAQgASgIEjAKDHVudXNlZF9zaW5jZRgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDgoGcHVsbGVkGAYgASgIEgwKBGNvcHkYByABKAgiNAoSUHJ1bmVJbWFnZXNSZXF1ZXN0Eg0KBW5vZGVzGAEgAygJEg8KB2RyeV9ydW4YAiABKAgifwoTUHJ1bmVJbWFnZXNSZXNwb25zZRINCgVub2RlcxgBIAEoDRIPCgdub2RlX2lkGAIgASgJEhAKCGhvc3RuYW1lGAMgASgJEg0KBWVycm9yGAQgASgJEicKBnBydW5lZBgFIAEoCzIXLndhcnJlbi52MS5QcnVuZWRJbWFnZXMiSwoMUHJ1bmVkSW1hZ2VzEiYKBmltYWdlcxgBIAMoCzIWLndhcnJlbi52MS5TdG9yZWRJbWFnZRITCgtmcmVlZF9ieXRlcxgCIAEoBCKZAQoSVXBncmFkZU5vZGVSZXF1ZXN0EgwKBG5vZGUYASABKAkSJAoEc3RlcBgCIAEoDjIWLndhcnJlbi52MS5VcGdyYWRlU3RlcBIQCghwYWNrYWdlcxgDIAMoCRIPCgd2ZXJzaW9uGAQgASgJEhMKC2FsbG93X29sZGVyGAUgASgIEhcKCnVubG9ja19rZXkYBiABKAlCA4ABASJSChNVcGdyYWRlTm9kZVJlc3BvbnNlEhAKCHByb2dyZXNzGAEgASgJEikKCHNvZnR3YXJlGAIgASgLMhcud2FycmVuLnYxLk5vZGVTb2Z0d2FyZSJyCgxOb2RlU29mdHdhcmUSKAoIcGFja2FnZXMYASADKAsyFi53YXJyZW4udjEuTm9kZVBhY2thZ2USDwoHdXBkYXRlcxgCIAEoDRIWCg5yZXN0YXJ0X3JlYXNvbhgDIAEoCRIPCgdib290X2lkGAQgASgJIlkKC05vZGVQYWNrYWdlEgwKBG5hbWUYASABKAkSDwoHdmVyc2lvbhgCIAEoCRIrCgh2ZXJzaW9ucxgDIAMoCzIZLndhcnJlbi52MS5QYWNrYWdlVmVyc2lvbiIyCg5QYWNrYWdlVmVyc2lvbhIPCgd2ZXJzaW9uGAEgASgJEg8KB3Rvb19vbGQYAiABKAgqjwEKC1VwZ3JhZGVTdGVwEhwKGFVQR1JBREVfU1RFUF9VTlNQRUNJRklFRBAAEhYKElVQR1JBREVfU1RFUF9DSEVDSxABEhcKE1VQR1JBREVfU1RFUF9XQVJSRU4QAhIXChNVUEdSQURFX1NURVBfU1lTVEVNEAMSGAoUVVBHUkFERV9TVEVQX1JFU1RBUlQQBDL8AgoNU3lzdGVtU2VydmljZRJWCgpXYXRjaFVzYWdlEhwud2FycmVuLnYxLldhdGNoVXNhZ2VSZXF1ZXN0Gh0ud2FycmVuLnYxLldhdGNoVXNhZ2VSZXNwb25zZSIJyqUZBQoDAQIDMAESXAoMR2V0RGlza1VzYWdlEh4ud2FycmVuLnYxLkdldERpc2tVc2FnZVJlcXVlc3QaHy53YXJyZW4udjEuR2V0RGlza1VzYWdlUmVzcG9uc2UiCcqlGQUKAwECAzABEloKC1BydW5lSW1hZ2VzEh0ud2FycmVuLnYxLlBydW5lSW1hZ2VzUmVxdWVzdBoeLndhcnJlbi52MS5QcnVuZUltYWdlc1Jlc3BvbnNlIgrKpRkGCgICAxgBMAESWQoLVXBncmFkZU5vZGUSHS53YXJyZW4udjEuVXBncmFkZU5vZGVSZXF1ZXN0Gh4ud2FycmVuLnYxLlVwZ3JhZGVOb2RlUmVzcG9uc2UiCcqlGQUKAQMYATABQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access]);
+  fileDesc("ChZ3YXJyZW4vdjEvc3lzdGVtLnByb3RvEgl3YXJyZW4udjEiiwEKEVdhdGNoVXNhZ2VSZXF1ZXN0Eg0KBW5vZGVzGAEgAygJEg8KB3NlcnZpY2UYAiABKAkSKwoIaW50ZXJ2YWwYAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SFQoNbWFjaGluZXNfb25seRgEIAEoCBISCgpieV9zZXJ2aWNlGAUgASgIIogBChJXYXRjaFVzYWdlUmVzcG9uc2USDQoFbm9kZXMYASABKA0SDwoHbm9kZV9pZBgCIAEoCRIQCghob3N0bmFtZRgDIAEoCRINCgVlcnJvchgEIAEoCRIjCgV1c2FnZRgFIAEoCzIULndhcnJlbi52MS5Ob2RlVXNhZ2USDAoEZ29uZRgGIAEoCCLsAgoJTm9kZVVzYWdlEiYKAmF0GAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIRCgluYW5vX2NwdXMYAiABKAMSFwoPdG90YWxfbmFub19jcHVzGAMgASgDEhQKDG1lbW9yeV9ieXRlcxgEIAEoBBIaChJ0b3RhbF9tZW1vcnlfYnl0ZXMYBSABKAQSGwoTcmVjZWl2ZWRfcGVyX3NlY29uZBgGIAEoBBIXCg9zZW50X3Blcl9zZWNvbmQYByABKAQSIwoFdGFza3MYCCADKAsyFC53YXJyZW4udjEuVGFza1VzYWdlEiUKB2hpc3RvcnkYCSADKAsyFC53YXJyZW4udjEuTm9kZVVzYWdlEhIKCmRpc2tfYnl0ZXMYCiABKAQSGAoQdG90YWxfZGlza19ieXRlcxgLIAEoBBIpCghzZXJ2aWNlcxgMIAMoCzIXLndhcnJlbi52MS5TZXJ2aWNlVXNhZ2UigwEKDFNlcnZpY2VVc2FnZRISCgpzZXJ2aWNlX2lkGAEgASgJEhEKCW5hbm9fY3B1cxgCIAEoAxIUCgxtZW1vcnlfYnl0ZXMYAyABKAQSGwoTcmVxdWVzdHNfcGVyX3NlY29uZBgEIAEoARIZChFlcnJvcnNfcGVyX3NlY29uZBgFIAEoASKeAgoJVGFza1VzYWdlEg8KB3Rhc2tfaWQYASABKAkSDAoEbmFtZRgCIAEoCRISCgpzZXJ2aWNlX2lkGAMgASgJEhQKDHNlcnZpY2VfbmFtZRgEIAEoCRIRCgluYW5vX2NwdXMYBSABKAMSFwoPbGltaXRfbmFub19jcHVzGAYgASgDEhQKDG1lbW9yeV9ieXRlcxgHIAEoBBIaChJsaW1pdF9tZW1vcnlfYnl0ZXMYCCABKAQSIAoTcmVjZWl2ZWRfcGVyX3NlY29uZBgJIAEoBEgAiAEBEhwKD3NlbnRfcGVyX3NlY29uZBgKIAEoBEgBiAEBQhYKFF9yZWNlaXZlZF9wZXJfc2Vjb25kQhIKEF9zZW50X3Blcl9zZWNvbmQiJAoTR2V0RGlza1VzYWdlUmVxdWVzdBINCgVub2RlcxgBIAMoCSJ6ChRHZXREaXNrVXNhZ2VSZXNwb25zZRINCgVub2RlcxgBIAEoDRIPCgdub2RlX2lkGAIgASgJEhAKCGhvc3RuYW1lGAMgASgJEg0KBWVycm9yGAQgASgJEiEKBGRpc2sYBSABKAsyEy53YXJyZW4udjEuTm9kZURpc2silAIKCE5vZGVEaXNrEhMKC3RvdGFsX2J5dGVzGAEgASgEEhIKCmZyZWVfYnl0ZXMYAiABKAQSEwoLaW1hZ2VfYnl0ZXMYAyABKAQSHwoXcmVjbGFpbWFibGVfaW1hZ2VfYnl0ZXMYBCABKAQSJgoGaW1hZ2VzGAUgAygLMhYud2FycmVuLnYxLlN0b3JlZEltYWdlEhIKCmNvbnRhaW5lcnMYBiABKA0SFwoPY29udGFpbmVyX2J5dGVzGAcgASgEEg8KB291dHB1dHMYCCABKA0SFAoMb3V0cHV0X2J5dGVzGAkgASgEEhIKCmRhdGFfYnl0ZXMYCiABKAQSGQoRa2VwdF9vdXRwdXRfYnl0ZXMYCyABKAQimQEKC1N0b3JlZEltYWdlEg0KBW5hbWVzGAEgAygJEg4KBmRpZ2VzdBgCIAEoCRINCgVieXRlcxgDIAEoBBIMCgR1c2VkGAQgASgIEjAKDHVudXNlZF9zaW5jZRgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDgoGcHVsbGVkGAYgASgIEgwKBGNvcHkYByABKAgiNAoSUHJ1bmVJbWFnZXNSZXF1ZXN0Eg0KBW5vZGVzGAEgAygJEg8KB2RyeV9ydW4YAiABKAgifwoTUHJ1bmVJbWFnZXNSZXNwb25zZRINCgVub2RlcxgBIAEoDRIPCgdub2RlX2lkGAIgASgJEhAKCGhvc3RuYW1lGAMgASgJEg0KBWVycm9yGAQgASgJEicKBnBydW5lZBgFIAEoCzIXLndhcnJlbi52MS5QcnVuZWRJbWFnZXMiSwoMUHJ1bmVkSW1hZ2VzEiYKBmltYWdlcxgBIAMoCzIWLndhcnJlbi52MS5TdG9yZWRJbWFnZRITCgtmcmVlZF9ieXRlcxgCIAEoBCKZAQoSVXBncmFkZU5vZGVSZXF1ZXN0EgwKBG5vZGUYASABKAkSJAoEc3RlcBgCIAEoDjIWLndhcnJlbi52MS5VcGdyYWRlU3RlcBIQCghwYWNrYWdlcxgDIAMoCRIPCgd2ZXJzaW9uGAQgASgJEhMKC2FsbG93X29sZGVyGAUgASgIEhcKCnVubG9ja19rZXkYBiABKAlCA4ABASJSChNVcGdyYWRlTm9kZVJlc3BvbnNlEhAKCHByb2dyZXNzGAEgASgJEikKCHNvZnR3YXJlGAIgASgLMhcud2FycmVuLnYxLk5vZGVTb2Z0d2FyZSJyCgxOb2RlU29mdHdhcmUSKAoIcGFja2FnZXMYASADKAsyFi53YXJyZW4udjEuTm9kZVBhY2thZ2USDwoHdXBkYXRlcxgCIAEoDRIWCg5yZXN0YXJ0X3JlYXNvbhgDIAEoCRIPCgdib290X2lkGAQgASgJIlkKC05vZGVQYWNrYWdlEgwKBG5hbWUYASABKAkSDwoHdmVyc2lvbhgCIAEoCRIrCgh2ZXJzaW9ucxgDIAMoCzIZLndhcnJlbi52MS5QYWNrYWdlVmVyc2lvbiIyCg5QYWNrYWdlVmVyc2lvbhIPCgd2ZXJzaW9uGAEgASgJEg8KB3Rvb19vbGQYAiABKAgqjwEKC1VwZ3JhZGVTdGVwEhwKGFVQR1JBREVfU1RFUF9VTlNQRUNJRklFRBAAEhYKElVQR1JBREVfU1RFUF9DSEVDSxABEhcKE1VQR1JBREVfU1RFUF9XQVJSRU4QAhIXChNVUEdSQURFX1NURVBfU1lTVEVNEAMSGAoUVVBHUkFERV9TVEVQX1JFU1RBUlQQBDL8AgoNU3lzdGVtU2VydmljZRJWCgpXYXRjaFVzYWdlEhwud2FycmVuLnYxLldhdGNoVXNhZ2VSZXF1ZXN0Gh0ud2FycmVuLnYxLldhdGNoVXNhZ2VSZXNwb25zZSIJyqUZBQoDAQIDMAESXAoMR2V0RGlza1VzYWdlEh4ud2FycmVuLnYxLkdldERpc2tVc2FnZVJlcXVlc3QaHy53YXJyZW4udjEuR2V0RGlza1VzYWdlUmVzcG9uc2UiCcqlGQUKAwECAzABEloKC1BydW5lSW1hZ2VzEh0ud2FycmVuLnYxLlBydW5lSW1hZ2VzUmVxdWVzdBoeLndhcnJlbi52MS5QcnVuZUltYWdlc1Jlc3BvbnNlIgrKpRkGCgICAxgBMAESWQoLVXBncmFkZU5vZGUSHS53YXJyZW4udjEuVXBncmFkZU5vZGVSZXF1ZXN0Gh4ud2FycmVuLnYxLlVwZ3JhZGVOb2RlUmVzcG9uc2UiCcqlGQUKAQMYATABQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access]);
 
 /**
  * @generated from message warren.v1.WatchUsageRequest
@@ -47,6 +47,15 @@ export type WatchUsageRequest = Message<"warren.v1.WatchUsageRequest"> & {
    * @generated from field: bool machines_only = 4;
    */
   machinesOnly: boolean;
+
+  /**
+   * Send the sums of services instead of single tasks, with their web requests. With `service`, the
+   * ingress nodes and the nodes of ended tasks answer too, and the first sample of a node contains
+   * the last hour of this service.
+   *
+   * @generated from field: bool by_service = 5;
+   */
+  byService: boolean;
 };
 
 /**
@@ -168,8 +177,8 @@ export type NodeUsage = Message<"warren.v1.NodeUsage"> & {
   tasks: TaskUsage[];
 
   /**
-   * With machines_only, in the first sample: one sample for each minute of the last hour, oldest
-   * first. The agent loses them when it restarts.
+   * With machines_only, or with by_service for one service, in the first sample: one sample for each
+   * minute of the last hour, oldest first. The agent loses them when it restarts.
    *
    * @generated from field: repeated warren.v1.NodeUsage history = 9;
    */
@@ -188,6 +197,13 @@ export type NodeUsage = Message<"warren.v1.NodeUsage"> & {
    * @generated from field: uint64 total_disk_bytes = 11;
    */
   totalDiskBytes: bigint;
+
+  /**
+   * Only with by_service. Agents of earlier versions send `tasks` instead.
+   *
+   * @generated from field: repeated warren.v1.ServiceUsage services = 12;
+   */
+  services: ServiceUsage[];
 };
 
 /**
@@ -196,6 +212,52 @@ export type NodeUsage = Message<"warren.v1.NodeUsage"> & {
  */
 export const NodeUsageSchema: GenMessage<NodeUsage> = /*@__PURE__*/
   messageDesc(file_warren_v1_system, 2);
+
+/**
+ * What the tasks of a service used on one node during one interval, and the web requests that
+ * warren-ingress on this node answered for the service.
+ *
+ * @generated from message warren.v1.ServiceUsage
+ */
+export type ServiceUsage = Message<"warren.v1.ServiceUsage"> & {
+  /**
+   * @generated from field: string service_id = 1;
+   */
+  serviceId: string;
+
+  /**
+   * CPU time, in billionths of a CPU.
+   *
+   * @generated from field: int64 nano_cpus = 2;
+   */
+  nanoCpus: bigint;
+
+  /**
+   * Memory in use, in bytes.
+   *
+   * @generated from field: uint64 memory_bytes = 3;
+   */
+  memoryBytes: bigint;
+
+  /**
+   * @generated from field: double requests_per_second = 4;
+   */
+  requestsPerSecond: number;
+
+  /**
+   * The requests that were answered with a status of 500 or more.
+   *
+   * @generated from field: double errors_per_second = 5;
+   */
+  errorsPerSecond: number;
+};
+
+/**
+ * Describes the message warren.v1.ServiceUsage.
+ * Use `create(ServiceUsageSchema)` to create a new message.
+ */
+export const ServiceUsageSchema: GenMessage<ServiceUsage> = /*@__PURE__*/
+  messageDesc(file_warren_v1_system, 3);
 
 /**
  * What a running task used during one interval.
@@ -274,7 +336,7 @@ export type TaskUsage = Message<"warren.v1.TaskUsage"> & {
  * Use `create(TaskUsageSchema)` to create a new message.
  */
 export const TaskUsageSchema: GenMessage<TaskUsage> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 3);
+  messageDesc(file_warren_v1_system, 4);
 
 /**
  * @generated from message warren.v1.GetDiskUsageRequest
@@ -293,7 +355,7 @@ export type GetDiskUsageRequest = Message<"warren.v1.GetDiskUsageRequest"> & {
  * Use `create(GetDiskUsageRequestSchema)` to create a new message.
  */
 export const GetDiskUsageRequestSchema: GenMessage<GetDiskUsageRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 4);
+  messageDesc(file_warren_v1_system, 5);
 
 /**
  * The disk usage of one node. The first message is not about a node: it has the number of messages
@@ -337,7 +399,7 @@ export type GetDiskUsageResponse = Message<"warren.v1.GetDiskUsageResponse"> & {
  * Use `create(GetDiskUsageResponseSchema)` to create a new message.
  */
 export const GetDiskUsageResponseSchema: GenMessage<GetDiskUsageResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 5);
+  messageDesc(file_warren_v1_system, 6);
 
 /**
  * What uses the disk space of a node.
@@ -427,7 +489,7 @@ export type NodeDisk = Message<"warren.v1.NodeDisk"> & {
  * Use `create(NodeDiskSchema)` to create a new message.
  */
 export const NodeDiskSchema: GenMessage<NodeDisk> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 6);
+  messageDesc(file_warren_v1_system, 7);
 
 /**
  * An image on a node.
@@ -491,7 +553,7 @@ export type StoredImage = Message<"warren.v1.StoredImage"> & {
  * Use `create(StoredImageSchema)` to create a new message.
  */
 export const StoredImageSchema: GenMessage<StoredImage> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 7);
+  messageDesc(file_warren_v1_system, 8);
 
 /**
  * @generated from message warren.v1.PruneImagesRequest
@@ -517,7 +579,7 @@ export type PruneImagesRequest = Message<"warren.v1.PruneImagesRequest"> & {
  * Use `create(PruneImagesRequestSchema)` to create a new message.
  */
 export const PruneImagesRequestSchema: GenMessage<PruneImagesRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 8);
+  messageDesc(file_warren_v1_system, 9);
 
 /**
  * The result of one node. The first message is not about a node: it has the number of messages that
@@ -561,7 +623,7 @@ export type PruneImagesResponse = Message<"warren.v1.PruneImagesResponse"> & {
  * Use `create(PruneImagesResponseSchema)` to create a new message.
  */
 export const PruneImagesResponseSchema: GenMessage<PruneImagesResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 9);
+  messageDesc(file_warren_v1_system, 10);
 
 /**
  * Images that were removed, or that would be removed by a dry run.
@@ -587,7 +649,7 @@ export type PrunedImages = Message<"warren.v1.PrunedImages"> & {
  * Use `create(PrunedImagesSchema)` to create a new message.
  */
 export const PrunedImagesSchema: GenMessage<PrunedImages> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 10);
+  messageDesc(file_warren_v1_system, 11);
 
 /**
  * @generated from message warren.v1.UpgradeNodeRequest
@@ -640,7 +702,7 @@ export type UpgradeNodeRequest = Message<"warren.v1.UpgradeNodeRequest"> & {
  * Use `create(UpgradeNodeRequestSchema)` to create a new message.
  */
 export const UpgradeNodeRequestSchema: GenMessage<UpgradeNodeRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 11);
+  messageDesc(file_warren_v1_system, 12);
 
 /**
  * @generated from message warren.v1.UpgradeNodeResponse
@@ -666,7 +728,7 @@ export type UpgradeNodeResponse = Message<"warren.v1.UpgradeNodeResponse"> & {
  * Use `create(UpgradeNodeResponseSchema)` to create a new message.
  */
 export const UpgradeNodeResponseSchema: GenMessage<UpgradeNodeResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 12);
+  messageDesc(file_warren_v1_system, 13);
 
 /**
  * The packages of a node's machine.
@@ -708,7 +770,7 @@ export type NodeSoftware = Message<"warren.v1.NodeSoftware"> & {
  * Use `create(NodeSoftwareSchema)` to create a new message.
  */
 export const NodeSoftwareSchema: GenMessage<NodeSoftware> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 13);
+  messageDesc(file_warren_v1_system, 14);
 
 /**
  * @generated from message warren.v1.NodePackage
@@ -739,7 +801,7 @@ export type NodePackage = Message<"warren.v1.NodePackage"> & {
  * Use `create(NodePackageSchema)` to create a new message.
  */
 export const NodePackageSchema: GenMessage<NodePackage> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 14);
+  messageDesc(file_warren_v1_system, 15);
 
 /**
  * @generated from message warren.v1.PackageVersion
@@ -763,7 +825,7 @@ export type PackageVersion = Message<"warren.v1.PackageVersion"> & {
  * Use `create(PackageVersionSchema)` to create a new message.
  */
 export const PackageVersionSchema: GenMessage<PackageVersion> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 15);
+  messageDesc(file_warren_v1_system, 16);
 
 /**
  * What the machine of a node does. It does one step at a time.
