@@ -85,13 +85,18 @@ const (
 	// Nothing, unless the container mounts /var/run/docker.sock. It then has the node's own Docker, or on
 	// nodes without Docker the same as with read.
 	DockerSocket_DOCKER_SOCKET_UNSPECIFIED DockerSocket = 0
-	// Warren's managers, which answer as a Swarm does. The program can only read.
+	// Warren's managers, which answer as a Swarm does. The program can only read: services, tasks, nodes
+	// and networks without the values of environment variables, configs without their data, and the
+	// containers and logs of its own node.
 	DockerSocket_DOCKER_SOCKET_READ DockerSocket = 1
-	// The same, but the program can also change the cluster. It has the rights of the user who deployed
+	// Like read-all, but the program can also change the cluster. It has the rights of the user who deployed
 	// the service, at most those of an operator.
 	DockerSocket_DOCKER_SOCKET_WRITE DockerSocket = 2
 	// The node's own Docker. Whoever can use it is root on the node.
 	DockerSocket_DOCKER_SOCKET_NODE DockerSocket = 3
+	// Like read, and also environment variables, the data of configs, and the containers and logs of all
+	// nodes, as far as the user who deployed the service may read them.
+	DockerSocket_DOCKER_SOCKET_READ_ALL DockerSocket = 4
 )
 
 // Enum value maps for DockerSocket.
@@ -101,12 +106,14 @@ var (
 		1: "DOCKER_SOCKET_READ",
 		2: "DOCKER_SOCKET_WRITE",
 		3: "DOCKER_SOCKET_NODE",
+		4: "DOCKER_SOCKET_READ_ALL",
 	}
 	DockerSocket_value = map[string]int32{
 		"DOCKER_SOCKET_UNSPECIFIED": 0,
 		"DOCKER_SOCKET_READ":        1,
 		"DOCKER_SOCKET_WRITE":       2,
 		"DOCKER_SOCKET_NODE":        3,
+		"DOCKER_SOCKET_READ_ALL":    4,
 	}
 )
 
@@ -1940,12 +1947,13 @@ const file_warren_v1_container_proto_rawDesc = "" +
 	"\rClientAddress\x12\x1e\n" +
 	"\x1aCLIENT_ADDRESS_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13CLIENT_ADDRESS_REAL\x10\x01\x12\x17\n" +
-	"\x13CLIENT_ADDRESS_NODE\x10\x02*v\n" +
+	"\x13CLIENT_ADDRESS_NODE\x10\x02*\x92\x01\n" +
 	"\fDockerSocket\x12\x1d\n" +
 	"\x19DOCKER_SOCKET_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12DOCKER_SOCKET_READ\x10\x01\x12\x17\n" +
 	"\x13DOCKER_SOCKET_WRITE\x10\x02\x12\x16\n" +
-	"\x12DOCKER_SOCKET_NODE\x10\x03*Q\n" +
+	"\x12DOCKER_SOCKET_NODE\x10\x03\x12\x1a\n" +
+	"\x16DOCKER_SOCKET_READ_ALL\x10\x04*Q\n" +
 	"\x0eSeccompProfile\x12\x1f\n" +
 	"\x1bSECCOMP_PROFILE_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aSECCOMP_PROFILE_UNCONFINED\x10\x01*i\n" +

@@ -173,6 +173,8 @@ const (
 	AgentFeature_AGENT_FEATURE_HELD_TASKS AgentFeature = 11
 	// Commands that run before and after the start of a program, and before its stop.
 	AgentFeature_AGENT_FEATURE_HOOKS AgentFeature = 12
+	// The value DOCKER_SOCKET_READ_ALL. An agent without this feature treats it like an unset field.
+	AgentFeature_AGENT_FEATURE_DOCKER_SOCKET_READ_ALL AgentFeature = 13
 )
 
 // Enum value maps for AgentFeature.
@@ -191,21 +193,23 @@ var (
 		10: "AGENT_FEATURE_DOCKER_SOCKET",
 		11: "AGENT_FEATURE_HELD_TASKS",
 		12: "AGENT_FEATURE_HOOKS",
+		13: "AGENT_FEATURE_DOCKER_SOCKET_READ_ALL",
 	}
 	AgentFeature_value = map[string]int32{
-		"AGENT_FEATURE_UNSPECIFIED":        0,
-		"AGENT_FEATURE_SECRETS":            1,
-		"AGENT_FEATURE_VOLUMES":            2,
-		"AGENT_FEATURE_CONTAINER_SETTINGS": 3,
-		"AGENT_FEATURE_EXEC":               4,
-		"AGENT_FEATURE_REPORTS_DELETION":   5,
-		"AGENT_FEATURE_TEMPLATES":          6,
-		"AGENT_FEATURE_UPGRADES":           7,
-		"AGENT_FEATURE_LOG_DRIVERS":        8,
-		"AGENT_FEATURE_IMAGES":             9,
-		"AGENT_FEATURE_DOCKER_SOCKET":      10,
-		"AGENT_FEATURE_HELD_TASKS":         11,
-		"AGENT_FEATURE_HOOKS":              12,
+		"AGENT_FEATURE_UNSPECIFIED":            0,
+		"AGENT_FEATURE_SECRETS":                1,
+		"AGENT_FEATURE_VOLUMES":                2,
+		"AGENT_FEATURE_CONTAINER_SETTINGS":     3,
+		"AGENT_FEATURE_EXEC":                   4,
+		"AGENT_FEATURE_REPORTS_DELETION":       5,
+		"AGENT_FEATURE_TEMPLATES":              6,
+		"AGENT_FEATURE_UPGRADES":               7,
+		"AGENT_FEATURE_LOG_DRIVERS":            8,
+		"AGENT_FEATURE_IMAGES":                 9,
+		"AGENT_FEATURE_DOCKER_SOCKET":          10,
+		"AGENT_FEATURE_HELD_TASKS":             11,
+		"AGENT_FEATURE_HOOKS":                  12,
+		"AGENT_FEATURE_DOCKER_SOCKET_READ_ALL": 13,
 	}
 )
 
@@ -2311,7 +2315,7 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\x10NODE_STATE_READY\x10\x01\x12\x16\n" +
 	"\x12NODE_STATE_UNKNOWN\x10\x02\x12\x1b\n" +
 	"\x17NODE_STATE_DISCONNECTED\x10\x03\x12\x13\n" +
-	"\x0fNODE_STATE_DOWN\x10\x04*\x8f\x03\n" +
+	"\x0fNODE_STATE_DOWN\x10\x04*\xb9\x03\n" +
 	"\fAgentFeature\x12\x1d\n" +
 	"\x19AGENT_FEATURE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15AGENT_FEATURE_SECRETS\x10\x01\x12\x19\n" +
@@ -2326,7 +2330,8 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\x1bAGENT_FEATURE_DOCKER_SOCKET\x10\n" +
 	"\x12\x1c\n" +
 	"\x18AGENT_FEATURE_HELD_TASKS\x10\v\x12\x17\n" +
-	"\x13AGENT_FEATURE_HOOKS\x10\f*_\n" +
+	"\x13AGENT_FEATURE_HOOKS\x10\f\x12(\n" +
+	"$AGENT_FEATURE_DOCKER_SOCKET_READ_ALL\x10\r*_\n" +
 	"\vIngressMark\x12\x1c\n" +
 	"\x18INGRESS_MARK_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14INGRESS_MARK_ALLOWED\x10\x01\x12\x18\n" +
