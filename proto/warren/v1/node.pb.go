@@ -2101,8 +2101,10 @@ func (x *DeleteNodeRequest) GetForce() bool {
 }
 
 type DeleteNodeResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          *Node                  `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  *Node                  `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The data that is lost with the node, and its last backups.
+	Warnings      []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2140,6 +2142,13 @@ func (*DeleteNodeResponse) Descriptor() ([]byte, []int) {
 func (x *DeleteNodeResponse) GetNode() *Node {
 	if x != nil {
 		return x.Node
+	}
+	return nil
+}
+
+func (x *DeleteNodeResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -2302,9 +2311,10 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\x11DeleteNodeRequest\x12\x1c\n" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"9\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\"U\n" +
 	"\x12DeleteNodeResponse\x12#\n" +
-	"\x04node\x18\x01 \x01(\v2\x0f.warren.v1.NodeR\x04node*\x8d\x01\n" +
+	"\x04node\x18\x01 \x01(\v2\x0f.warren.v1.NodeR\x04node\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings*\x8d\x01\n" +
 	"\x10NodeAvailability\x12!\n" +
 	"\x1dNODE_AVAILABILITY_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18NODE_AVAILABILITY_ACTIVE\x10\x01\x12\x1b\n" +

@@ -532,8 +532,10 @@ type VolumeEntry struct {
 	Volume *Volume                `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
 	Copies []*VolumeCopyEntry     `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`
 	// The names of the services that use the volume.
-	Services      []string   `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"`
-	Condition     *Condition `protobuf:"bytes,4,opt,name=condition,proto3" json:"condition,omitempty"`
+	Services  []string   `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"`
+	Condition *Condition `protobuf:"bytes,4,opt,name=condition,proto3" json:"condition,omitempty"`
+	// The newest backup that a schedule has written, and that RestoreLatestBackup would restore.
+	LastBackup    *VolumeBackup `protobuf:"bytes,5,opt,name=last_backup,json=lastBackup,proto3" json:"last_backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -596,6 +598,101 @@ func (x *VolumeEntry) GetCondition() *Condition {
 	return nil
 }
 
+func (x *VolumeEntry) GetLastBackup() *VolumeBackup {
+	if x != nil {
+		return x.LastBackup
+	}
+	return nil
+}
+
+// A backup of a volume that a schedule has written.
+type VolumeBackup struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the schedule, and the number of its run.
+	Schedule string `protobuf:"bytes,1,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	Run      uint64 `protobuf:"varint,2,opt,name=run,proto3" json:"run,omitempty"`
+	// When the run started. Later changes can be missing from the backup.
+	At *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=at,proto3" json:"at,omitempty"`
+	// The same as in ScheduleRun.
+	File          string `protobuf:"bytes,4,opt,name=file,proto3" json:"file,omitempty"`
+	SizeBytes     int64  `protobuf:"varint,5,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	Manager       string `protobuf:"bytes,6,opt,name=manager,proto3" json:"manager,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeBackup) Reset() {
+	*x = VolumeBackup{}
+	mi := &file_warren_v1_volume_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeBackup) ProtoMessage() {}
+
+func (x *VolumeBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_volume_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeBackup.ProtoReflect.Descriptor instead.
+func (*VolumeBackup) Descriptor() ([]byte, []int) {
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *VolumeBackup) GetSchedule() string {
+	if x != nil {
+		return x.Schedule
+	}
+	return ""
+}
+
+func (x *VolumeBackup) GetRun() uint64 {
+	if x != nil {
+		return x.Run
+	}
+	return 0
+}
+
+func (x *VolumeBackup) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *VolumeBackup) GetFile() string {
+	if x != nil {
+		return x.File
+	}
+	return ""
+}
+
+func (x *VolumeBackup) GetSizeBytes() int64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *VolumeBackup) GetManager() string {
+	if x != nil {
+		return x.Manager
+	}
+	return ""
+}
+
 type VolumeCopyEntry struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Copy     *VolumeCopy            `protobuf:"bytes,1,opt,name=copy,proto3" json:"copy,omitempty"`
@@ -612,7 +709,7 @@ type VolumeCopyEntry struct {
 
 func (x *VolumeCopyEntry) Reset() {
 	*x = VolumeCopyEntry{}
-	mi := &file_warren_v1_volume_proto_msgTypes[5]
+	mi := &file_warren_v1_volume_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -624,7 +721,7 @@ func (x *VolumeCopyEntry) String() string {
 func (*VolumeCopyEntry) ProtoMessage() {}
 
 func (x *VolumeCopyEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[5]
+	mi := &file_warren_v1_volume_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -637,7 +734,7 @@ func (x *VolumeCopyEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeCopyEntry.ProtoReflect.Descriptor instead.
 func (*VolumeCopyEntry) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *VolumeCopyEntry) GetCopy() *VolumeCopy {
@@ -684,7 +781,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_warren_v1_volume_proto_msgTypes[6]
+	mi := &file_warren_v1_volume_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -696,7 +793,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[6]
+	mi := &file_warren_v1_volume_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -709,7 +806,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CreateVolumeRequest) GetSpec() *VolumeSpec {
@@ -728,7 +825,7 @@ type CreateVolumeResponse struct {
 
 func (x *CreateVolumeResponse) Reset() {
 	*x = CreateVolumeResponse{}
-	mi := &file_warren_v1_volume_proto_msgTypes[7]
+	mi := &file_warren_v1_volume_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -740,7 +837,7 @@ func (x *CreateVolumeResponse) String() string {
 func (*CreateVolumeResponse) ProtoMessage() {}
 
 func (x *CreateVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[7]
+	mi := &file_warren_v1_volume_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -753,7 +850,7 @@ func (x *CreateVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CreateVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CreateVolumeResponse) GetVolume() *Volume {
@@ -777,7 +874,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_warren_v1_volume_proto_msgTypes[8]
+	mi := &file_warren_v1_volume_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -789,7 +886,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[8]
+	mi := &file_warren_v1_volume_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -802,7 +899,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListVolumesRequest) GetPageSize() uint32 {
@@ -840,7 +937,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_warren_v1_volume_proto_msgTypes[9]
+	mi := &file_warren_v1_volume_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -852,7 +949,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[9]
+	mi := &file_warren_v1_volume_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -865,7 +962,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*VolumeEntry {
@@ -901,7 +998,7 @@ type AdoptVolumeRequest struct {
 
 func (x *AdoptVolumeRequest) Reset() {
 	*x = AdoptVolumeRequest{}
-	mi := &file_warren_v1_volume_proto_msgTypes[10]
+	mi := &file_warren_v1_volume_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -913,7 +1010,7 @@ func (x *AdoptVolumeRequest) String() string {
 func (*AdoptVolumeRequest) ProtoMessage() {}
 
 func (x *AdoptVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[10]
+	mi := &file_warren_v1_volume_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -926,7 +1023,7 @@ func (x *AdoptVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptVolumeRequest.ProtoReflect.Descriptor instead.
 func (*AdoptVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AdoptVolumeRequest) GetName() string {
@@ -952,7 +1049,7 @@ type AdoptVolumeResponse struct {
 
 func (x *AdoptVolumeResponse) Reset() {
 	*x = AdoptVolumeResponse{}
-	mi := &file_warren_v1_volume_proto_msgTypes[11]
+	mi := &file_warren_v1_volume_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -964,7 +1061,7 @@ func (x *AdoptVolumeResponse) String() string {
 func (*AdoptVolumeResponse) ProtoMessage() {}
 
 func (x *AdoptVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[11]
+	mi := &file_warren_v1_volume_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -977,7 +1074,7 @@ func (x *AdoptVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptVolumeResponse.ProtoReflect.Descriptor instead.
 func (*AdoptVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AdoptVolumeResponse) GetVolume() *Volume {
@@ -996,7 +1093,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_warren_v1_volume_proto_msgTypes[12]
+	mi := &file_warren_v1_volume_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1008,7 +1105,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[12]
+	mi := &file_warren_v1_volume_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1021,7 +1118,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -1040,7 +1137,7 @@ type GetVolumeResponse struct {
 
 func (x *GetVolumeResponse) Reset() {
 	*x = GetVolumeResponse{}
-	mi := &file_warren_v1_volume_proto_msgTypes[13]
+	mi := &file_warren_v1_volume_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1052,7 +1149,7 @@ func (x *GetVolumeResponse) String() string {
 func (*GetVolumeResponse) ProtoMessage() {}
 
 func (x *GetVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[13]
+	mi := &file_warren_v1_volume_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1065,7 +1162,7 @@ func (x *GetVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeResponse.ProtoReflect.Descriptor instead.
 func (*GetVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetVolumeResponse) GetEntry() *VolumeEntry {
@@ -1086,7 +1183,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_warren_v1_volume_proto_msgTypes[14]
+	mi := &file_warren_v1_volume_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1098,7 +1195,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[14]
+	mi := &file_warren_v1_volume_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1111,7 +1208,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -1139,7 +1236,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_warren_v1_volume_proto_msgTypes[15]
+	mi := &file_warren_v1_volume_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1151,7 +1248,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[15]
+	mi := &file_warren_v1_volume_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1164,7 +1261,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DeleteVolumeResponse) GetVolume() *Volume {
@@ -1193,7 +1290,7 @@ type PruneVolumesRequest struct {
 
 func (x *PruneVolumesRequest) Reset() {
 	*x = PruneVolumesRequest{}
-	mi := &file_warren_v1_volume_proto_msgTypes[16]
+	mi := &file_warren_v1_volume_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1205,7 +1302,7 @@ func (x *PruneVolumesRequest) String() string {
 func (*PruneVolumesRequest) ProtoMessage() {}
 
 func (x *PruneVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[16]
+	mi := &file_warren_v1_volume_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1218,7 +1315,7 @@ func (x *PruneVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneVolumesRequest.ProtoReflect.Descriptor instead.
 func (*PruneVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PruneVolumesRequest) GetDryRun() bool {
@@ -1244,7 +1341,7 @@ type PruneVolumesResponse struct {
 
 func (x *PruneVolumesResponse) Reset() {
 	*x = PruneVolumesResponse{}
-	mi := &file_warren_v1_volume_proto_msgTypes[17]
+	mi := &file_warren_v1_volume_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1256,7 +1353,7 @@ func (x *PruneVolumesResponse) String() string {
 func (*PruneVolumesResponse) ProtoMessage() {}
 
 func (x *PruneVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[17]
+	mi := &file_warren_v1_volume_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1269,7 +1366,7 @@ func (x *PruneVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneVolumesResponse.ProtoReflect.Descriptor instead.
 func (*PruneVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PruneVolumesResponse) GetVolumes() []*VolumeEntry {
@@ -1292,7 +1389,7 @@ type BackUpVolumeRequest struct {
 
 func (x *BackUpVolumeRequest) Reset() {
 	*x = BackUpVolumeRequest{}
-	mi := &file_warren_v1_volume_proto_msgTypes[18]
+	mi := &file_warren_v1_volume_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1304,7 +1401,7 @@ func (x *BackUpVolumeRequest) String() string {
 func (*BackUpVolumeRequest) ProtoMessage() {}
 
 func (x *BackUpVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[18]
+	mi := &file_warren_v1_volume_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1317,7 +1414,7 @@ func (x *BackUpVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackUpVolumeRequest.ProtoReflect.Descriptor instead.
 func (*BackUpVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BackUpVolumeRequest) GetName() string {
@@ -1360,7 +1457,7 @@ type BackUpVolumeResponse struct {
 
 func (x *BackUpVolumeResponse) Reset() {
 	*x = BackUpVolumeResponse{}
-	mi := &file_warren_v1_volume_proto_msgTypes[19]
+	mi := &file_warren_v1_volume_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1372,7 +1469,7 @@ func (x *BackUpVolumeResponse) String() string {
 func (*BackUpVolumeResponse) ProtoMessage() {}
 
 func (x *BackUpVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[19]
+	mi := &file_warren_v1_volume_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1385,7 +1482,7 @@ func (x *BackUpVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackUpVolumeResponse.ProtoReflect.Descriptor instead.
 func (*BackUpVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{19}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BackUpVolumeResponse) GetConsistency() BackupConsistency {
@@ -1442,7 +1539,7 @@ type RestoreVolumeRequest struct {
 
 func (x *RestoreVolumeRequest) Reset() {
 	*x = RestoreVolumeRequest{}
-	mi := &file_warren_v1_volume_proto_msgTypes[20]
+	mi := &file_warren_v1_volume_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1551,7 @@ func (x *RestoreVolumeRequest) String() string {
 func (*RestoreVolumeRequest) ProtoMessage() {}
 
 func (x *RestoreVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[20]
+	mi := &file_warren_v1_volume_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1564,7 @@ func (x *RestoreVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{20}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RestoreVolumeRequest) GetStart() *RestoreVolumeStart {
@@ -1489,7 +1586,8 @@ type RestoreVolumeStart struct {
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The node (name or id) that receives the files. Default: the node that has a copy, or any node.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	// Replace the files of a volume that is not empty.
+	// Replace the files of a volume that is not empty. If the only copy is on a node that is down, another
+	// node receives the files, and the old copy becomes an unknown volume with another name.
 	Replace bool `protobuf:"varint,3,opt,name=replace,proto3" json:"replace,omitempty"`
 	// Stop the tasks that use the volume until it is restored.
 	Stop bool `protobuf:"varint,4,opt,name=stop,proto3" json:"stop,omitempty"`
@@ -1502,7 +1600,7 @@ type RestoreVolumeStart struct {
 
 func (x *RestoreVolumeStart) Reset() {
 	*x = RestoreVolumeStart{}
-	mi := &file_warren_v1_volume_proto_msgTypes[21]
+	mi := &file_warren_v1_volume_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1514,7 +1612,7 @@ func (x *RestoreVolumeStart) String() string {
 func (*RestoreVolumeStart) ProtoMessage() {}
 
 func (x *RestoreVolumeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[21]
+	mi := &file_warren_v1_volume_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1527,7 +1625,7 @@ func (x *RestoreVolumeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVolumeStart.ProtoReflect.Descriptor instead.
 func (*RestoreVolumeStart) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{21}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RestoreVolumeStart) GetName() string {
@@ -1568,16 +1666,19 @@ func (x *RestoreVolumeStart) GetAddCopy() bool {
 type RestoreVolumeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The hostname of the node that has the restored copy.
-	Node          string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Files         int64  `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"`
-	SizeBytes     int64  `protobuf:"varint,3,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	Node      string   `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Files     int64    `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"`
+	SizeBytes int64    `protobuf:"varint,3,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	Warnings  []string `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The names of the services whose tasks use the restored copy.
+	Services      []string `protobuf:"bytes,5,rep,name=services,proto3" json:"services,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestoreVolumeResponse) Reset() {
 	*x = RestoreVolumeResponse{}
-	mi := &file_warren_v1_volume_proto_msgTypes[22]
+	mi := &file_warren_v1_volume_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1589,7 +1690,7 @@ func (x *RestoreVolumeResponse) String() string {
 func (*RestoreVolumeResponse) ProtoMessage() {}
 
 func (x *RestoreVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[22]
+	mi := &file_warren_v1_volume_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1602,7 +1703,7 @@ func (x *RestoreVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVolumeResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{22}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RestoreVolumeResponse) GetNode() string {
@@ -1626,6 +1727,234 @@ func (x *RestoreVolumeResponse) GetSizeBytes() int64 {
 	return 0
 }
 
+func (x *RestoreVolumeResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *RestoreVolumeResponse) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+type RestoreLatestBackupRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Start         *RestoreVolumeStart    `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreLatestBackupRequest) Reset() {
+	*x = RestoreLatestBackupRequest{}
+	mi := &file_warren_v1_volume_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreLatestBackupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreLatestBackupRequest) ProtoMessage() {}
+
+func (x *RestoreLatestBackupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_volume_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreLatestBackupRequest.ProtoReflect.Descriptor instead.
+func (*RestoreLatestBackupRequest) Descriptor() ([]byte, []int) {
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *RestoreLatestBackupRequest) GetStart() *RestoreVolumeStart {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+type RestoreLatestBackupResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set in the first message.
+	Backup *VolumeBackup `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
+	// How many bytes of the backup have been sent to the node.
+	SentBytes int64 `protobuf:"varint,2,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"`
+	// Set in the last message.
+	Result *RestoreVolumeResponse `protobuf:"bytes,3,opt,name=result,proto3" json:"result,omitempty"`
+	// The names of the schedules that were resumed. Set in the last message.
+	Resumed       []string `protobuf:"bytes,4,rep,name=resumed,proto3" json:"resumed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreLatestBackupResponse) Reset() {
+	*x = RestoreLatestBackupResponse{}
+	mi := &file_warren_v1_volume_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreLatestBackupResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreLatestBackupResponse) ProtoMessage() {}
+
+func (x *RestoreLatestBackupResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_volume_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreLatestBackupResponse.ProtoReflect.Descriptor instead.
+func (*RestoreLatestBackupResponse) Descriptor() ([]byte, []int) {
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *RestoreLatestBackupResponse) GetBackup() *VolumeBackup {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+func (x *RestoreLatestBackupResponse) GetSentBytes() int64 {
+	if x != nil {
+		return x.SentBytes
+	}
+	return 0
+}
+
+func (x *RestoreLatestBackupResponse) GetResult() *RestoreVolumeResponse {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+func (x *RestoreLatestBackupResponse) GetResumed() []string {
+	if x != nil {
+		return x.Resumed
+	}
+	return nil
+}
+
+type ReadBackupFileRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of a schedule, and the number of one of its runs.
+	Schedule      string `protobuf:"bytes,1,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	Run           uint64 `protobuf:"varint,2,opt,name=run,proto3" json:"run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadBackupFileRequest) Reset() {
+	*x = ReadBackupFileRequest{}
+	mi := &file_warren_v1_volume_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadBackupFileRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadBackupFileRequest) ProtoMessage() {}
+
+func (x *ReadBackupFileRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_volume_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadBackupFileRequest.ProtoReflect.Descriptor instead.
+func (*ReadBackupFileRequest) Descriptor() ([]byte, []int) {
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *ReadBackupFileRequest) GetSchedule() string {
+	if x != nil {
+		return x.Schedule
+	}
+	return ""
+}
+
+func (x *ReadBackupFileRequest) GetRun() uint64 {
+	if x != nil {
+		return x.Run
+	}
+	return 0
+}
+
+type ReadBackupFileResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The next part of the file.
+	Data          []byte `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadBackupFileResponse) Reset() {
+	*x = ReadBackupFileResponse{}
+	mi := &file_warren_v1_volume_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadBackupFileResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadBackupFileResponse) ProtoMessage() {}
+
+func (x *ReadBackupFileResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_volume_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadBackupFileResponse.ProtoReflect.Descriptor instead.
+func (*ReadBackupFileResponse) Descriptor() ([]byte, []int) {
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *ReadBackupFileResponse) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 type MoveVolumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1639,7 +1968,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_warren_v1_volume_proto_msgTypes[23]
+	mi := &file_warren_v1_volume_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1651,7 +1980,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[23]
+	mi := &file_warren_v1_volume_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1664,7 +1993,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{23}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MoveVolumeRequest) GetName() string {
@@ -1705,7 +2034,7 @@ type MoveVolumeResponse struct {
 
 func (x *MoveVolumeResponse) Reset() {
 	*x = MoveVolumeResponse{}
-	mi := &file_warren_v1_volume_proto_msgTypes[24]
+	mi := &file_warren_v1_volume_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1717,7 +2046,7 @@ func (x *MoveVolumeResponse) String() string {
 func (*MoveVolumeResponse) ProtoMessage() {}
 
 func (x *MoveVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[24]
+	mi := &file_warren_v1_volume_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1730,7 +2059,7 @@ func (x *MoveVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeResponse.ProtoReflect.Descriptor instead.
 func (*MoveVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{24}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MoveVolumeResponse) GetPhase() MovePhase {
@@ -1816,12 +2145,22 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\n" +
 	"VolumeHold\x128\n" +
 	"\toperation\x18\x01 \x01(\x0e2\x1a.warren.v1.VolumeOperationR\toperation\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"\xbc\x01\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\xf6\x01\n" +
 	"\vVolumeEntry\x12)\n" +
 	"\x06volume\x18\x01 \x01(\v2\x11.warren.v1.VolumeR\x06volume\x122\n" +
 	"\x06copies\x18\x02 \x03(\v2\x1a.warren.v1.VolumeCopyEntryR\x06copies\x12\x1a\n" +
 	"\bservices\x18\x03 \x03(\tR\bservices\x122\n" +
-	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\xc5\x01\n" +
+	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\x128\n" +
+	"\vlast_backup\x18\x05 \x01(\v2\x17.warren.v1.VolumeBackupR\n" +
+	"lastBackup\"\xb5\x01\n" +
+	"\fVolumeBackup\x12\x1a\n" +
+	"\bschedule\x18\x01 \x01(\tR\bschedule\x12\x10\n" +
+	"\x03run\x18\x02 \x01(\x04R\x03run\x12*\n" +
+	"\x02at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x12\n" +
+	"\x04file\x18\x04 \x01(\tR\x04file\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\x05 \x01(\x03R\tsizeBytes\x12\x18\n" +
+	"\amanager\x18\x06 \x01(\tR\amanager\"\xc5\x01\n" +
 	"\x0fVolumeCopyEntry\x12)\n" +
 	"\x04copy\x18\x01 \x01(\v2\x15.warren.v1.VolumeCopyR\x04copy\x12\x1a\n" +
 	"\bhostname\x18\x02 \x01(\tR\bhostname\x12\x1c\n" +
@@ -1892,12 +2231,27 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04node\x12\x18\n" +
 	"\areplace\x18\x03 \x01(\bR\areplace\x12\x12\n" +
 	"\x04stop\x18\x04 \x01(\bR\x04stop\x12\x19\n" +
-	"\badd_copy\x18\x05 \x01(\bR\aaddCopy\"`\n" +
+	"\badd_copy\x18\x05 \x01(\bR\aaddCopy\"\x98\x01\n" +
 	"\x15RestoreVolumeResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x03R\x05files\x12\x1d\n" +
 	"\n" +
-	"size_bytes\x18\x03 \x01(\x03R\tsizeBytes\"m\n" +
+	"size_bytes\x18\x03 \x01(\x03R\tsizeBytes\x12\x1a\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\x12\x1a\n" +
+	"\bservices\x18\x05 \x03(\tR\bservices\"Y\n" +
+	"\x1aRestoreLatestBackupRequest\x12;\n" +
+	"\x05start\x18\x01 \x01(\v2\x1d.warren.v1.RestoreVolumeStartB\x06\xbaH\x03\xc8\x01\x01R\x05start\"\xc1\x01\n" +
+	"\x1bRestoreLatestBackupResponse\x12/\n" +
+	"\x06backup\x18\x01 \x01(\v2\x17.warren.v1.VolumeBackupR\x06backup\x12\x1d\n" +
+	"\n" +
+	"sent_bytes\x18\x02 \x01(\x03R\tsentBytes\x128\n" +
+	"\x06result\x18\x03 \x01(\v2 .warren.v1.RestoreVolumeResponseR\x06result\x12\x18\n" +
+	"\aresumed\x18\x04 \x03(\tR\aresumed\"N\n" +
+	"\x15ReadBackupFileRequest\x12#\n" +
+	"\bschedule\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x182R\bschedule\x12\x10\n" +
+	"\x03run\x18\x02 \x01(\x04R\x03run\",\n" +
+	"\x16ReadBackupFileResponse\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"m\n" +
 	"\x11MoveVolumeRequest\x12\x1e\n" +
 	"\x04name\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xff\x01R\x04name\x12\x1a\n" +
@@ -1929,7 +2283,7 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\x13MOVE_PHASE_STOPPING\x10\x02\x12\x18\n" +
 	"\x14MOVE_PHASE_FINISHING\x10\x03\x12\x17\n" +
 	"\x13MOVE_PHASE_STARTING\x10\x04\x12\x13\n" +
-	"\x0fMOVE_PHASE_DONE\x10\x052\xcc\x06\n" +
+	"\x0fMOVE_PHASE_DONE\x10\x052\xa4\b\n" +
 	"\rVolumeService\x12[\n" +
 	"\fCreateVolume\x12\x1e.warren.v1.CreateVolumeRequest\x1a\x1f.warren.v1.CreateVolumeResponse\"\n" +
 	"ʥ\x19\x06\n" +
@@ -1952,7 +2306,12 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\x02\x02\x03\x18\x010\x01\x12`\n" +
 	"\rRestoreVolume\x12\x1f.warren.v1.RestoreVolumeRequest\x1a .warren.v1.RestoreVolumeResponse\"\n" +
 	"ʥ\x19\x06\n" +
-	"\x02\x02\x03\x18\x01(\x01\x12W\n" +
+	"\x02\x02\x03\x18\x01(\x01\x12r\n" +
+	"\x13RestoreLatestBackup\x12%.warren.v1.RestoreLatestBackupRequest\x1a&.warren.v1.RestoreLatestBackupResponse\"\n" +
+	"ʥ\x19\x06\n" +
+	"\x02\x02\x03\x18\x010\x01\x12b\n" +
+	"\x0eReadBackupFile\x12 .warren.v1.ReadBackupFileRequest\x1a!.warren.v1.ReadBackupFileResponse\"\tʥ\x19\x05\n" +
+	"\x01\x05 \x010\x01\x12W\n" +
 	"\n" +
 	"MoveVolume\x12\x1c.warren.v1.MoveVolumeRequest\x1a\x1d.warren.v1.MoveVolumeResponse\"\n" +
 	"ʥ\x19\x06\n" +
@@ -1971,94 +2330,108 @@ func file_warren_v1_volume_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_volume_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_warren_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_warren_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_warren_v1_volume_proto_goTypes = []any{
-	(VolumeOperation)(0),          // 0: warren.v1.VolumeOperation
-	(BackupConsistency)(0),        // 1: warren.v1.BackupConsistency
-	(MovePhase)(0),                // 2: warren.v1.MovePhase
-	(*Volume)(nil),                // 3: warren.v1.Volume
-	(*VolumeSpec)(nil),            // 4: warren.v1.VolumeSpec
-	(*VolumeCopy)(nil),            // 5: warren.v1.VolumeCopy
-	(*VolumeHold)(nil),            // 6: warren.v1.VolumeHold
-	(*VolumeEntry)(nil),           // 7: warren.v1.VolumeEntry
-	(*VolumeCopyEntry)(nil),       // 8: warren.v1.VolumeCopyEntry
-	(*CreateVolumeRequest)(nil),   // 9: warren.v1.CreateVolumeRequest
-	(*CreateVolumeResponse)(nil),  // 10: warren.v1.CreateVolumeResponse
-	(*ListVolumesRequest)(nil),    // 11: warren.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),   // 12: warren.v1.ListVolumesResponse
-	(*AdoptVolumeRequest)(nil),    // 13: warren.v1.AdoptVolumeRequest
-	(*AdoptVolumeResponse)(nil),   // 14: warren.v1.AdoptVolumeResponse
-	(*GetVolumeRequest)(nil),      // 15: warren.v1.GetVolumeRequest
-	(*GetVolumeResponse)(nil),     // 16: warren.v1.GetVolumeResponse
-	(*DeleteVolumeRequest)(nil),   // 17: warren.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),  // 18: warren.v1.DeleteVolumeResponse
-	(*PruneVolumesRequest)(nil),   // 19: warren.v1.PruneVolumesRequest
-	(*PruneVolumesResponse)(nil),  // 20: warren.v1.PruneVolumesResponse
-	(*BackUpVolumeRequest)(nil),   // 21: warren.v1.BackUpVolumeRequest
-	(*BackUpVolumeResponse)(nil),  // 22: warren.v1.BackUpVolumeResponse
-	(*RestoreVolumeRequest)(nil),  // 23: warren.v1.RestoreVolumeRequest
-	(*RestoreVolumeStart)(nil),    // 24: warren.v1.RestoreVolumeStart
-	(*RestoreVolumeResponse)(nil), // 25: warren.v1.RestoreVolumeResponse
-	(*MoveVolumeRequest)(nil),     // 26: warren.v1.MoveVolumeRequest
-	(*MoveVolumeResponse)(nil),    // 27: warren.v1.MoveVolumeResponse
-	nil,                           // 28: warren.v1.VolumeSpec.OptionsEntry
-	nil,                           // 29: warren.v1.VolumeSpec.LabelsEntry
-	nil,                           // 30: warren.v1.PruneVolumesRequest.LabelsEntry
-	(*Meta)(nil),                  // 31: warren.v1.Meta
-	(*Condition)(nil),             // 32: warren.v1.Condition
-	(*durationpb.Duration)(nil),   // 33: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 34: google.protobuf.Timestamp
+	(VolumeOperation)(0),                // 0: warren.v1.VolumeOperation
+	(BackupConsistency)(0),              // 1: warren.v1.BackupConsistency
+	(MovePhase)(0),                      // 2: warren.v1.MovePhase
+	(*Volume)(nil),                      // 3: warren.v1.Volume
+	(*VolumeSpec)(nil),                  // 4: warren.v1.VolumeSpec
+	(*VolumeCopy)(nil),                  // 5: warren.v1.VolumeCopy
+	(*VolumeHold)(nil),                  // 6: warren.v1.VolumeHold
+	(*VolumeEntry)(nil),                 // 7: warren.v1.VolumeEntry
+	(*VolumeBackup)(nil),                // 8: warren.v1.VolumeBackup
+	(*VolumeCopyEntry)(nil),             // 9: warren.v1.VolumeCopyEntry
+	(*CreateVolumeRequest)(nil),         // 10: warren.v1.CreateVolumeRequest
+	(*CreateVolumeResponse)(nil),        // 11: warren.v1.CreateVolumeResponse
+	(*ListVolumesRequest)(nil),          // 12: warren.v1.ListVolumesRequest
+	(*ListVolumesResponse)(nil),         // 13: warren.v1.ListVolumesResponse
+	(*AdoptVolumeRequest)(nil),          // 14: warren.v1.AdoptVolumeRequest
+	(*AdoptVolumeResponse)(nil),         // 15: warren.v1.AdoptVolumeResponse
+	(*GetVolumeRequest)(nil),            // 16: warren.v1.GetVolumeRequest
+	(*GetVolumeResponse)(nil),           // 17: warren.v1.GetVolumeResponse
+	(*DeleteVolumeRequest)(nil),         // 18: warren.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),        // 19: warren.v1.DeleteVolumeResponse
+	(*PruneVolumesRequest)(nil),         // 20: warren.v1.PruneVolumesRequest
+	(*PruneVolumesResponse)(nil),        // 21: warren.v1.PruneVolumesResponse
+	(*BackUpVolumeRequest)(nil),         // 22: warren.v1.BackUpVolumeRequest
+	(*BackUpVolumeResponse)(nil),        // 23: warren.v1.BackUpVolumeResponse
+	(*RestoreVolumeRequest)(nil),        // 24: warren.v1.RestoreVolumeRequest
+	(*RestoreVolumeStart)(nil),          // 25: warren.v1.RestoreVolumeStart
+	(*RestoreVolumeResponse)(nil),       // 26: warren.v1.RestoreVolumeResponse
+	(*RestoreLatestBackupRequest)(nil),  // 27: warren.v1.RestoreLatestBackupRequest
+	(*RestoreLatestBackupResponse)(nil), // 28: warren.v1.RestoreLatestBackupResponse
+	(*ReadBackupFileRequest)(nil),       // 29: warren.v1.ReadBackupFileRequest
+	(*ReadBackupFileResponse)(nil),      // 30: warren.v1.ReadBackupFileResponse
+	(*MoveVolumeRequest)(nil),           // 31: warren.v1.MoveVolumeRequest
+	(*MoveVolumeResponse)(nil),          // 32: warren.v1.MoveVolumeResponse
+	nil,                                 // 33: warren.v1.VolumeSpec.OptionsEntry
+	nil,                                 // 34: warren.v1.VolumeSpec.LabelsEntry
+	nil,                                 // 35: warren.v1.PruneVolumesRequest.LabelsEntry
+	(*Meta)(nil),                        // 36: warren.v1.Meta
+	(*Condition)(nil),                   // 37: warren.v1.Condition
+	(*timestamppb.Timestamp)(nil),       // 38: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),         // 39: google.protobuf.Duration
 }
 var file_warren_v1_volume_proto_depIdxs = []int32{
-	31, // 0: warren.v1.Volume.meta:type_name -> warren.v1.Meta
+	36, // 0: warren.v1.Volume.meta:type_name -> warren.v1.Meta
 	4,  // 1: warren.v1.Volume.spec:type_name -> warren.v1.VolumeSpec
-	28, // 2: warren.v1.VolumeSpec.options:type_name -> warren.v1.VolumeSpec.OptionsEntry
-	29, // 3: warren.v1.VolumeSpec.labels:type_name -> warren.v1.VolumeSpec.LabelsEntry
-	31, // 4: warren.v1.VolumeCopy.meta:type_name -> warren.v1.Meta
+	33, // 2: warren.v1.VolumeSpec.options:type_name -> warren.v1.VolumeSpec.OptionsEntry
+	34, // 3: warren.v1.VolumeSpec.labels:type_name -> warren.v1.VolumeSpec.LabelsEntry
+	36, // 4: warren.v1.VolumeCopy.meta:type_name -> warren.v1.Meta
 	6,  // 5: warren.v1.VolumeCopy.hold:type_name -> warren.v1.VolumeHold
 	4,  // 6: warren.v1.VolumeCopy.unknown:type_name -> warren.v1.VolumeSpec
 	0,  // 7: warren.v1.VolumeHold.operation:type_name -> warren.v1.VolumeOperation
 	3,  // 8: warren.v1.VolumeEntry.volume:type_name -> warren.v1.Volume
-	8,  // 9: warren.v1.VolumeEntry.copies:type_name -> warren.v1.VolumeCopyEntry
-	32, // 10: warren.v1.VolumeEntry.condition:type_name -> warren.v1.Condition
-	5,  // 11: warren.v1.VolumeCopyEntry.copy:type_name -> warren.v1.VolumeCopy
-	4,  // 12: warren.v1.CreateVolumeRequest.spec:type_name -> warren.v1.VolumeSpec
-	3,  // 13: warren.v1.CreateVolumeResponse.volume:type_name -> warren.v1.Volume
-	7,  // 14: warren.v1.ListVolumesResponse.volumes:type_name -> warren.v1.VolumeEntry
-	7,  // 15: warren.v1.ListVolumesResponse.unknown:type_name -> warren.v1.VolumeEntry
-	3,  // 16: warren.v1.AdoptVolumeResponse.volume:type_name -> warren.v1.Volume
-	7,  // 17: warren.v1.GetVolumeResponse.entry:type_name -> warren.v1.VolumeEntry
-	3,  // 18: warren.v1.DeleteVolumeResponse.volume:type_name -> warren.v1.Volume
-	30, // 19: warren.v1.PruneVolumesRequest.labels:type_name -> warren.v1.PruneVolumesRequest.LabelsEntry
-	7,  // 20: warren.v1.PruneVolumesResponse.volumes:type_name -> warren.v1.VolumeEntry
-	1,  // 21: warren.v1.BackUpVolumeResponse.consistency:type_name -> warren.v1.BackupConsistency
-	24, // 22: warren.v1.RestoreVolumeRequest.start:type_name -> warren.v1.RestoreVolumeStart
-	2,  // 23: warren.v1.MoveVolumeResponse.phase:type_name -> warren.v1.MovePhase
-	33, // 24: warren.v1.MoveVolumeResponse.downtime:type_name -> google.protobuf.Duration
-	34, // 25: warren.v1.MoveVolumeResponse.stopped_at:type_name -> google.protobuf.Timestamp
-	9,  // 26: warren.v1.VolumeService.CreateVolume:input_type -> warren.v1.CreateVolumeRequest
-	11, // 27: warren.v1.VolumeService.ListVolumes:input_type -> warren.v1.ListVolumesRequest
-	15, // 28: warren.v1.VolumeService.GetVolume:input_type -> warren.v1.GetVolumeRequest
-	13, // 29: warren.v1.VolumeService.AdoptVolume:input_type -> warren.v1.AdoptVolumeRequest
-	17, // 30: warren.v1.VolumeService.DeleteVolume:input_type -> warren.v1.DeleteVolumeRequest
-	19, // 31: warren.v1.VolumeService.PruneVolumes:input_type -> warren.v1.PruneVolumesRequest
-	21, // 32: warren.v1.VolumeService.BackUpVolume:input_type -> warren.v1.BackUpVolumeRequest
-	23, // 33: warren.v1.VolumeService.RestoreVolume:input_type -> warren.v1.RestoreVolumeRequest
-	26, // 34: warren.v1.VolumeService.MoveVolume:input_type -> warren.v1.MoveVolumeRequest
-	10, // 35: warren.v1.VolumeService.CreateVolume:output_type -> warren.v1.CreateVolumeResponse
-	12, // 36: warren.v1.VolumeService.ListVolumes:output_type -> warren.v1.ListVolumesResponse
-	16, // 37: warren.v1.VolumeService.GetVolume:output_type -> warren.v1.GetVolumeResponse
-	14, // 38: warren.v1.VolumeService.AdoptVolume:output_type -> warren.v1.AdoptVolumeResponse
-	18, // 39: warren.v1.VolumeService.DeleteVolume:output_type -> warren.v1.DeleteVolumeResponse
-	20, // 40: warren.v1.VolumeService.PruneVolumes:output_type -> warren.v1.PruneVolumesResponse
-	22, // 41: warren.v1.VolumeService.BackUpVolume:output_type -> warren.v1.BackUpVolumeResponse
-	25, // 42: warren.v1.VolumeService.RestoreVolume:output_type -> warren.v1.RestoreVolumeResponse
-	27, // 43: warren.v1.VolumeService.MoveVolume:output_type -> warren.v1.MoveVolumeResponse
-	35, // [35:44] is the sub-list for method output_type
-	26, // [26:35] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	9,  // 9: warren.v1.VolumeEntry.copies:type_name -> warren.v1.VolumeCopyEntry
+	37, // 10: warren.v1.VolumeEntry.condition:type_name -> warren.v1.Condition
+	8,  // 11: warren.v1.VolumeEntry.last_backup:type_name -> warren.v1.VolumeBackup
+	38, // 12: warren.v1.VolumeBackup.at:type_name -> google.protobuf.Timestamp
+	5,  // 13: warren.v1.VolumeCopyEntry.copy:type_name -> warren.v1.VolumeCopy
+	4,  // 14: warren.v1.CreateVolumeRequest.spec:type_name -> warren.v1.VolumeSpec
+	3,  // 15: warren.v1.CreateVolumeResponse.volume:type_name -> warren.v1.Volume
+	7,  // 16: warren.v1.ListVolumesResponse.volumes:type_name -> warren.v1.VolumeEntry
+	7,  // 17: warren.v1.ListVolumesResponse.unknown:type_name -> warren.v1.VolumeEntry
+	3,  // 18: warren.v1.AdoptVolumeResponse.volume:type_name -> warren.v1.Volume
+	7,  // 19: warren.v1.GetVolumeResponse.entry:type_name -> warren.v1.VolumeEntry
+	3,  // 20: warren.v1.DeleteVolumeResponse.volume:type_name -> warren.v1.Volume
+	35, // 21: warren.v1.PruneVolumesRequest.labels:type_name -> warren.v1.PruneVolumesRequest.LabelsEntry
+	7,  // 22: warren.v1.PruneVolumesResponse.volumes:type_name -> warren.v1.VolumeEntry
+	1,  // 23: warren.v1.BackUpVolumeResponse.consistency:type_name -> warren.v1.BackupConsistency
+	25, // 24: warren.v1.RestoreVolumeRequest.start:type_name -> warren.v1.RestoreVolumeStart
+	25, // 25: warren.v1.RestoreLatestBackupRequest.start:type_name -> warren.v1.RestoreVolumeStart
+	8,  // 26: warren.v1.RestoreLatestBackupResponse.backup:type_name -> warren.v1.VolumeBackup
+	26, // 27: warren.v1.RestoreLatestBackupResponse.result:type_name -> warren.v1.RestoreVolumeResponse
+	2,  // 28: warren.v1.MoveVolumeResponse.phase:type_name -> warren.v1.MovePhase
+	39, // 29: warren.v1.MoveVolumeResponse.downtime:type_name -> google.protobuf.Duration
+	38, // 30: warren.v1.MoveVolumeResponse.stopped_at:type_name -> google.protobuf.Timestamp
+	10, // 31: warren.v1.VolumeService.CreateVolume:input_type -> warren.v1.CreateVolumeRequest
+	12, // 32: warren.v1.VolumeService.ListVolumes:input_type -> warren.v1.ListVolumesRequest
+	16, // 33: warren.v1.VolumeService.GetVolume:input_type -> warren.v1.GetVolumeRequest
+	14, // 34: warren.v1.VolumeService.AdoptVolume:input_type -> warren.v1.AdoptVolumeRequest
+	18, // 35: warren.v1.VolumeService.DeleteVolume:input_type -> warren.v1.DeleteVolumeRequest
+	20, // 36: warren.v1.VolumeService.PruneVolumes:input_type -> warren.v1.PruneVolumesRequest
+	22, // 37: warren.v1.VolumeService.BackUpVolume:input_type -> warren.v1.BackUpVolumeRequest
+	24, // 38: warren.v1.VolumeService.RestoreVolume:input_type -> warren.v1.RestoreVolumeRequest
+	27, // 39: warren.v1.VolumeService.RestoreLatestBackup:input_type -> warren.v1.RestoreLatestBackupRequest
+	29, // 40: warren.v1.VolumeService.ReadBackupFile:input_type -> warren.v1.ReadBackupFileRequest
+	31, // 41: warren.v1.VolumeService.MoveVolume:input_type -> warren.v1.MoveVolumeRequest
+	11, // 42: warren.v1.VolumeService.CreateVolume:output_type -> warren.v1.CreateVolumeResponse
+	13, // 43: warren.v1.VolumeService.ListVolumes:output_type -> warren.v1.ListVolumesResponse
+	17, // 44: warren.v1.VolumeService.GetVolume:output_type -> warren.v1.GetVolumeResponse
+	15, // 45: warren.v1.VolumeService.AdoptVolume:output_type -> warren.v1.AdoptVolumeResponse
+	19, // 46: warren.v1.VolumeService.DeleteVolume:output_type -> warren.v1.DeleteVolumeResponse
+	21, // 47: warren.v1.VolumeService.PruneVolumes:output_type -> warren.v1.PruneVolumesResponse
+	23, // 48: warren.v1.VolumeService.BackUpVolume:output_type -> warren.v1.BackUpVolumeResponse
+	26, // 49: warren.v1.VolumeService.RestoreVolume:output_type -> warren.v1.RestoreVolumeResponse
+	28, // 50: warren.v1.VolumeService.RestoreLatestBackup:output_type -> warren.v1.RestoreLatestBackupResponse
+	30, // 51: warren.v1.VolumeService.ReadBackupFile:output_type -> warren.v1.ReadBackupFileResponse
+	32, // 52: warren.v1.VolumeService.MoveVolume:output_type -> warren.v1.MoveVolumeResponse
+	42, // [42:53] is the sub-list for method output_type
+	31, // [31:42] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_volume_proto_init() }
@@ -2069,14 +2442,14 @@ func file_warren_v1_volume_proto_init() {
 	file_warren_v1_access_proto_init()
 	file_warren_v1_condition_proto_init()
 	file_warren_v1_meta_proto_init()
-	file_warren_v1_volume_proto_msgTypes[5].OneofWrappers = []any{}
+	file_warren_v1_volume_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_volume_proto_rawDesc), len(file_warren_v1_volume_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   28,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

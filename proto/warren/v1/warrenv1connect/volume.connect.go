@@ -41,6 +41,12 @@ const (
 	// VolumeServiceRestoreVolumeProcedure is the procedure name of the VolumeService's RestoreVolume
 	// RPC.
 	VolumeServiceRestoreVolumeProcedure = "/warren.v1.VolumeService/RestoreVolume"
+	// VolumeServiceRestoreLatestBackupProcedure is the procedure name of the VolumeService's
+	// RestoreLatestBackup RPC.
+	VolumeServiceRestoreLatestBackupProcedure = "/warren.v1.VolumeService/RestoreLatestBackup"
+	// VolumeServiceReadBackupFileProcedure is the procedure name of the VolumeService's ReadBackupFile
+	// RPC.
+	VolumeServiceReadBackupFileProcedure = "/warren.v1.VolumeService/ReadBackupFile"
 	// VolumeServiceMoveVolumeProcedure is the procedure name of the VolumeService's MoveVolume RPC.
 	VolumeServiceMoveVolumeProcedure = "/warren.v1.VolumeService/MoveVolume"
 )
@@ -104,6 +110,20 @@ var (
 			Procedure:  VolumeServiceRestoreVolumeProcedure,
 		}
 	})
+	volumeServiceRestoreLatestBackupSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeServer,
+			Schema:     v1.File_warren_v1_volume_proto.Services().ByName("VolumeService").Methods().ByName("RestoreLatestBackup"),
+			Procedure:  VolumeServiceRestoreLatestBackupProcedure,
+		}
+	})
+	volumeServiceReadBackupFileSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeServer,
+			Schema:     v1.File_warren_v1_volume_proto.Services().ByName("VolumeService").Methods().ByName("ReadBackupFile"),
+			Procedure:  VolumeServiceReadBackupFileProcedure,
+		}
+	})
 	volumeServiceMoveVolumeSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeServer,
@@ -134,6 +154,11 @@ type VolumeServiceClient interface {
 	// Replaces the files of a volume with those of a tar archive. Creates the volume if it does not
 	// exist. The volume changes only when the whole archive has arrived.
 	RestoreVolume(context.Context) (VolumeServiceRestoreVolumeClientStream, error)
+	// Is like RestoreVolume, but the managers read the newest backup that a schedule has written. It
+	// also resumes the schedules that were paused because the data was lost.
+	RestoreLatestBackup(context.Context, *v1.RestoreLatestBackupRequest) (VolumeServiceRestoreLatestBackupClientStream, error)
+	// Sends the leader an encrypted backup that is on the disk of this manager.
+	ReadBackupFile(context.Context, *v1.ReadBackupFileRequest) (VolumeServiceReadBackupFileClientStream, error)
 	// Moves the copy of a volume to another node, with the tasks that use it.
 	MoveVolume(context.Context, *v1.MoveVolumeRequest) (VolumeServiceMoveVolumeClientStream, error)
 }
@@ -195,6 +220,48 @@ func (s VolumeServiceRestoreVolumeClientStream) CloseAndReceive() (*v1.RestoreVo
 	return &res, nil
 }
 
+// VolumeServiceRestoreLatestBackupClientStream is the client stream for the VolumeService's
+// RestoreLatestBackup RPC.
+type VolumeServiceRestoreLatestBackupClientStream struct {
+	stream connect.ClientStream
+}
+
+// Receive returns the next response message from the server.
+func (s VolumeServiceRestoreLatestBackupClientStream) Receive() (*v1.RestoreLatestBackupResponse, error) {
+	var res v1.RestoreLatestBackupResponse
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+// Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
+// stream abandoned before io.EOF.
+func (s VolumeServiceRestoreLatestBackupClientStream) Close() error {
+	return s.stream.Close()
+}
+
+// VolumeServiceReadBackupFileClientStream is the client stream for the VolumeService's
+// ReadBackupFile RPC.
+type VolumeServiceReadBackupFileClientStream struct {
+	stream connect.ClientStream
+}
+
+// Receive returns the next response message from the server.
+func (s VolumeServiceReadBackupFileClientStream) Receive() (*v1.ReadBackupFileResponse, error) {
+	var res v1.ReadBackupFileResponse
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+// Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
+// stream abandoned before io.EOF.
+func (s VolumeServiceReadBackupFileClientStream) Close() error {
+	return s.stream.Close()
+}
+
 // VolumeServiceMoveVolumeClientStream is the client stream for the VolumeService's MoveVolume RPC.
 type VolumeServiceMoveVolumeClientStream struct {
 	stream connect.ClientStream
@@ -236,6 +303,11 @@ type VolumeServiceHandler interface {
 	// Replaces the files of a volume with those of a tar archive. Creates the volume if it does not
 	// exist. The volume changes only when the whole archive has arrived.
 	RestoreVolume(context.Context, VolumeServiceRestoreVolumeServerStream) (*v1.RestoreVolumeResponse, error)
+	// Is like RestoreVolume, but the managers read the newest backup that a schedule has written. It
+	// also resumes the schedules that were paused because the data was lost.
+	RestoreLatestBackup(context.Context, *v1.RestoreLatestBackupRequest, VolumeServiceRestoreLatestBackupServerStream) error
+	// Sends the leader an encrypted backup that is on the disk of this manager.
+	ReadBackupFile(context.Context, *v1.ReadBackupFileRequest, VolumeServiceReadBackupFileServerStream) error
 	// Moves the copy of a volume to another node, with the tasks that use it.
 	MoveVolume(context.Context, *v1.MoveVolumeRequest, VolumeServiceMoveVolumeServerStream) error
 }
@@ -253,6 +325,8 @@ func RegisterVolumeServiceHandler(server *connect.Server, svc VolumeServiceHandl
 		connect.Method{Spec: volumeServicePruneVolumesSpec(), Handler: adapter.pruneVolumes},
 		connect.Method{Spec: volumeServiceBackUpVolumeSpec(), Handler: adapter.backUpVolume},
 		connect.Method{Spec: volumeServiceRestoreVolumeSpec(), Handler: adapter.restoreVolume},
+		connect.Method{Spec: volumeServiceRestoreLatestBackupSpec(), Handler: adapter.restoreLatestBackup},
+		connect.Method{Spec: volumeServiceReadBackupFileSpec(), Handler: adapter.readBackupFile},
 		connect.Method{Spec: volumeServiceMoveVolumeSpec(), Handler: adapter.moveVolume},
 	)
 }
@@ -286,6 +360,38 @@ func (s VolumeServiceRestoreVolumeServerStream) Receive() (*v1.RestoreVolumeRequ
 		return nil, err
 	}
 	return &req, nil
+}
+
+// VolumeServiceRestoreLatestBackupServerStream is the server stream for the VolumeService's
+// RestoreLatestBackup RPC.
+type VolumeServiceRestoreLatestBackupServerStream struct {
+	stream connect.ServerStream
+}
+
+// SendHeaders flushes the response headers without a message. The first Send does this implicitly.
+func (s VolumeServiceRestoreLatestBackupServerStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a response message to the client.
+func (s VolumeServiceRestoreLatestBackupServerStream) Send(res *v1.RestoreLatestBackupResponse) error {
+	return s.stream.Send(res)
+}
+
+// VolumeServiceReadBackupFileServerStream is the server stream for the VolumeService's
+// ReadBackupFile RPC.
+type VolumeServiceReadBackupFileServerStream struct {
+	stream connect.ServerStream
+}
+
+// SendHeaders flushes the response headers without a message. The first Send does this implicitly.
+func (s VolumeServiceReadBackupFileServerStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a response message to the client.
+func (s VolumeServiceReadBackupFileServerStream) Send(res *v1.ReadBackupFileResponse) error {
+	return s.stream.Send(res)
 }
 
 // VolumeServiceMoveVolumeServerStream is the server stream for the VolumeService's MoveVolume RPC.
@@ -336,6 +442,14 @@ func (UnimplementedVolumeServiceHandler) BackUpVolume(context.Context, *v1.BackU
 
 func (UnimplementedVolumeServiceHandler) RestoreVolume(context.Context, VolumeServiceRestoreVolumeServerStream) (*v1.RestoreVolumeResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "warren.v1.VolumeService.RestoreVolume is not implemented")
+}
+
+func (UnimplementedVolumeServiceHandler) RestoreLatestBackup(context.Context, *v1.RestoreLatestBackupRequest, VolumeServiceRestoreLatestBackupServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "warren.v1.VolumeService.RestoreLatestBackup is not implemented")
+}
+
+func (UnimplementedVolumeServiceHandler) ReadBackupFile(context.Context, *v1.ReadBackupFileRequest, VolumeServiceReadBackupFileServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "warren.v1.VolumeService.ReadBackupFile is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) MoveVolume(context.Context, *v1.MoveVolumeRequest, VolumeServiceMoveVolumeServerStream) error {
@@ -408,6 +522,22 @@ func (c *volumeServiceClient) RestoreVolume(ctx context.Context) (VolumeServiceR
 		return VolumeServiceRestoreVolumeClientStream{}, err
 	}
 	return VolumeServiceRestoreVolumeClientStream{stream: stream}, nil
+}
+
+func (c *volumeServiceClient) RestoreLatestBackup(ctx context.Context, req *v1.RestoreLatestBackupRequest) (VolumeServiceRestoreLatestBackupClientStream, error) {
+	stream, err := c.client.CallServerStream(ctx, volumeServiceRestoreLatestBackupSpec(), req)
+	if err != nil {
+		return VolumeServiceRestoreLatestBackupClientStream{}, err
+	}
+	return VolumeServiceRestoreLatestBackupClientStream{stream: stream}, nil
+}
+
+func (c *volumeServiceClient) ReadBackupFile(ctx context.Context, req *v1.ReadBackupFileRequest) (VolumeServiceReadBackupFileClientStream, error) {
+	stream, err := c.client.CallServerStream(ctx, volumeServiceReadBackupFileSpec(), req)
+	if err != nil {
+		return VolumeServiceReadBackupFileClientStream{}, err
+	}
+	return VolumeServiceReadBackupFileClientStream{stream: stream}, nil
 }
 
 func (c *volumeServiceClient) MoveVolume(ctx context.Context, req *v1.MoveVolumeRequest) (VolumeServiceMoveVolumeClientStream, error) {
@@ -506,6 +636,22 @@ func (h volumeServiceHandler) restoreVolume(ctx context.Context, _ connect.Spec,
 		return err
 	}
 	return stream.Send(res)
+}
+
+func (h volumeServiceHandler) restoreLatestBackup(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.RestoreLatestBackupRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	return h.svc.RestoreLatestBackup(ctx, &req, VolumeServiceRestoreLatestBackupServerStream{stream: stream})
+}
+
+func (h volumeServiceHandler) readBackupFile(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ReadBackupFileRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	return h.svc.ReadBackupFile(ctx, &req, VolumeServiceReadBackupFileServerStream{stream: stream})
 }
 
 func (h volumeServiceHandler) moveVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {

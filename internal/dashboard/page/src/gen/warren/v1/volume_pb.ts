@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/volume.proto.
  */
 export const file_warren_v1_volume: GenFile = /*@__PURE__*/
-  fileDesc("ChZ3YXJyZW4vdjEvdm9sdW1lLnByb3RvEgl3YXJyZW4udjEiTAoGVm9sdW1lEh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRIjCgRzcGVjGAIgASgLMhUud2FycmVuLnYxLlZvbHVtZVNwZWMi8QEKClZvbHVtZVNwZWMSDAoEbmFtZRgBIAEoCRIOCgZkcml2ZXIYAiABKAkSMwoHb3B0aW9ucxgDIAMoCzIiLndhcnJlbi52MS5Wb2x1bWVTcGVjLk9wdGlvbnNFbnRyeRIxCgZsYWJlbHMYBCADKAsyIS53YXJyZW4udjEuVm9sdW1lU3BlYy5MYWJlbHNFbnRyeRouCgxPcHRpb25zRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ARotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIpkCCgpWb2x1bWVDb3B5Eh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRIRCgl2b2x1bWVfaWQYAiABKAkSEwoLdm9sdW1lX25hbWUYAyABKAkSDwoHbm9kZV9pZBgEIAEoCRINCgVzbG90cxgFIAMoCRIOCgZzdG9yZWQYBiABKAgSEAoIZGVsZXRpbmcYByABKAgSIwoEaG9sZBgIIAEoCzIVLndhcnJlbi52MS5Wb2x1bWVIb2xkEg8KB2RhdGFfaWQYCSABKAkSEwoLYmVnYW5fZW1wdHkYCiABKAgSJgoHdW5rbm93bhgLIAEoCzIVLndhcnJlbi52MS5Wb2x1bWVTcGVjEg8KB3VzZWRfYXQYDCABKAQiRwoKVm9sdW1lSG9sZBItCglvcGVyYXRpb24YASABKA4yGi53YXJyZW4udjEuVm9sdW1lT3BlcmF0aW9uEgoKAmlkGAIgASgJIpcBCgtWb2x1bWVFbnRyeRIhCgZ2b2x1bWUYASABKAsyES53YXJyZW4udjEuVm9sdW1lEioKBmNvcGllcxgCIAMoCzIaLndhcnJlbi52MS5Wb2x1bWVDb3B5RW50cnkSEAoIc2VydmljZXMYAyADKAkSJwoJY29uZGl0aW9uGAQgASgLMhQud2FycmVuLnYxLkNvbmRpdGlvbiKVAQoPVm9sdW1lQ29weUVudHJ5EiMKBGNvcHkYASABKAsyFS53YXJyZW4udjEuVm9sdW1lQ29weRIQCghob3N0bmFtZRgCIAEoCRIRCglyZWFjaGFibGUYAyABKAgSFwoKc2l6ZV9ieXRlcxgEIAEoA0gAiAEBEhAKCGNvdW50aW5nGAUgASgIQg0KC19zaXplX2J5dGVzIjoKE0NyZWF0ZVZvbHVtZVJlcXVlc3QSIwoEc3BlYxgBIAEoCzIVLndhcnJlbi52MS5Wb2x1bWVTcGVjIjkKFENyZWF0ZVZvbHVtZVJlc3BvbnNlEiEKBnZvbHVtZRgBIAEoCzIRLndhcnJlbi52MS5Wb2x1bWUiSgoSTGlzdFZvbHVtZXNSZXF1ZXN0EhEKCXBhZ2Vfc2l6ZRgBIAEoDRISCgpwYWdlX3Rva2VuGAIgASgJEg0KBXNpemVzGAMgASgIIoABChNMaXN0Vm9sdW1lc1Jlc3BvbnNlEicKB3ZvbHVtZXMYASADKAsyFi53YXJyZW4udjEuVm9sdW1lRW50cnkSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJEicKB3Vua25vd24YAyADKAsyFi53YXJyZW4udjEuVm9sdW1lRW50cnkiMAoSQWRvcHRWb2x1bWVSZXF1ZXN0EgwKBG5hbWUYASABKAkSDAoEbm9kZRgCIAEoCSI4ChNBZG9wdFZvbHVtZVJlc3BvbnNlEiEKBnZvbHVtZRgBIAEoCzIRLndhcnJlbi52MS5Wb2x1bWUiIAoQR2V0Vm9sdW1lUmVxdWVzdBIMCgRuYW1lGAEgASgJIjoKEUdldFZvbHVtZVJlc3BvbnNlEiUKBWVudHJ5GAEgASgLMhYud2FycmVuLnYxLlZvbHVtZUVudHJ5IjEKE0RlbGV0ZVZvbHVtZVJlcXVlc3QSDAoEbmFtZRgBIAEoCRIMCgRub2RlGAIgASgJIlQKFERlbGV0ZVZvbHVtZVJlc3BvbnNlEiEKBnZvbHVtZRgBIAEoCzIRLndhcnJlbi52MS5Wb2x1bWUSGQoRdW5yZWFjaGFibGVfbm9kZXMYAiADKAkikQEKE1BydW5lVm9sdW1lc1JlcXVlc3QSDwoHZHJ5X3J1bhgBIAEoCBI6CgZsYWJlbHMYAiADKAsyKi53YXJyZW4udjEuUHJ1bmVWb2x1bWVzUmVxdWVzdC5MYWJlbHNFbnRyeRotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIj8KFFBydW5lVm9sdW1lc1Jlc3BvbnNlEicKB3ZvbHVtZXMYASADKAsyFi53YXJyZW4udjEuVm9sdW1lRW50cnkiPwoTQmFja1VwVm9sdW1lUmVxdWVzdBIMCgRuYW1lGAEgASgJEgwKBG5vZGUYAiABKAkSDAoEc3RvcBgDIAEoCCKcAQoUQmFja1VwVm9sdW1lUmVzcG9uc2USMQoLY29uc2lzdGVuY3kYASABKA4yHC53YXJyZW4udjEuQmFja3VwQ29uc2lzdGVuY3kSDAoEbm9kZRgCIAEoCRIMCgRkYXRhGAMgASgMEhIKCnJlYWRfYnl0ZXMYBCABKAMSEwoLdG90YWxfYnl0ZXMYBSABKAMSDAoEZG9uZRgGIAEoCCJSChRSZXN0b3JlVm9sdW1lUmVxdWVzdBIsCgVzdGFydBgBIAEoCzIdLndhcnJlbi52MS5SZXN0b3JlVm9sdW1lU3RhcnQSDAoEZGF0YRgCIAEoDCJhChJSZXN0b3JlVm9sdW1lU3RhcnQSDAoEbmFtZRgBIAEoCRIMCgRub2RlGAIgASgJEg8KB3JlcGxhY2UYAyABKAgSDAoEc3RvcBgEIAEoCBIQCghhZGRfY29weRgFIAEoCCJIChVSZXN0b3JlVm9sdW1lUmVzcG9uc2USDAoEbm9kZRgBIAEoCRINCgVmaWxlcxgCIAEoAxISCgpzaXplX2J5dGVzGAMgASgDIjsKEU1vdmVWb2x1bWVSZXF1ZXN0EgwKBG5hbWUYASABKAkSCgoCdG8YAiABKAkSDAoEZnJvbRgDIAEoCSLUAQoSTW92ZVZvbHVtZVJlc3BvbnNlEiMKBXBoYXNlGAEgASgOMhQud2FycmVuLnYxLk1vdmVQaGFzZRIUCgxjb3BpZWRfYnl0ZXMYAiABKAMSEwoLdG90YWxfYnl0ZXMYAyABKAMSKwoIZG93bnRpbWUYBCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SLgoKc3RvcHBlZF9hdBgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEQoJcHJlcGFyaW5nGAYgASgJKokBCg9Wb2x1bWVPcGVyYXRpb24SIAocVk9MVU1FX09QRVJBVElPTl9VTlNQRUNJRklFRBAAEhsKF1ZPTFVNRV9PUEVSQVRJT05fQkFDS1VQEAESHAoYVk9MVU1FX09QRVJBVElPTl9SRVNUT1JFEAISGQoVVk9MVU1FX09QRVJBVElPTl9NT1ZFEAMqlQEKEUJhY2t1cENvbnNpc3RlbmN5EiIKHkJBQ0tVUF9DT05TSVNURU5DWV9VTlNQRUNJRklFRBAAEh4KGkJBQ0tVUF9DT05TSVNURU5DWV9TVE9QUEVEEAESHwobQkFDS1VQX0NPTlNJU1RFTkNZX1NOQVBTSE9UEAISGwoXQkFDS1VQX0NPTlNJU1RFTkNZX0xJVkUQAyqgAQoJTW92ZVBoYXNlEhoKFk1PVkVfUEhBU0VfVU5TUEVDSUZJRUQQABIWChJNT1ZFX1BIQVNFX0NPUFlJTkcQARIXChNNT1ZFX1BIQVNFX1NUT1BQSU5HEAISGAoUTU9WRV9QSEFTRV9GSU5JU0hJTkcQAxIXChNNT1ZFX1BIQVNFX1NUQVJUSU5HEAQSEwoPTU9WRV9QSEFTRV9ET05FEAUyzAYKDVZvbHVtZVNlcnZpY2USWwoMQ3JlYXRlVm9sdW1lEh4ud2FycmVuLnYxLkNyZWF0ZVZvbHVtZVJlcXVlc3QaHy53YXJyZW4udjEuQ3JlYXRlVm9sdW1lUmVzcG9uc2UiCsqlGQYKAgIDGAESWgoLTGlzdFZvbHVtZXMSHS53YXJyZW4udjEuTGlzdFZvbHVtZXNSZXF1ZXN0Gh4ud2FycmVuLnYxLkxpc3RWb2x1bWVzUmVzcG9uc2UiDJACAcqlGQUKAwECAxJUCglHZXRWb2x1bWUSGy53YXJyZW4udjEuR2V0Vm9sdW1lUmVxdWVzdBocLndhcnJlbi52MS5HZXRWb2x1bWVSZXNwb25zZSIMkAIByqUZBQoDAQIDElgKC0Fkb3B0Vm9sdW1lEh0ud2FycmVuLnYxLkFkb3B0Vm9sdW1lUmVxdWVzdBoeLndhcnJlbi52MS5BZG9wdFZvbHVtZVJlc3BvbnNlIgrKpRkGCgICAxgBElsKDERlbGV0ZVZvbHVtZRIeLndhcnJlbi52MS5EZWxldGVWb2x1bWVSZXF1ZXN0Gh8ud2FycmVuLnYxLkRlbGV0ZVZvbHVtZVJlc3BvbnNlIgrKpRkGCgICAxgBElsKDFBydW5lVm9sdW1lcxIeLndhcnJlbi52MS5QcnVuZVZvbHVtZXNSZXF1ZXN0Gh8ud2FycmVuLnYxLlBydW5lVm9sdW1lc1Jlc3BvbnNlIgrKpRkGCgICAxgBEl0KDEJhY2tVcFZvbHVtZRIeLndhcnJlbi52MS5CYWNrVXBWb2x1bWVSZXF1ZXN0Gh8ud2FycmVuLnYxLkJhY2tVcFZvbHVtZVJlc3BvbnNlIgrKpRkGCgICAxgBMAESYAoNUmVzdG9yZVZvbHVtZRIfLndhcnJlbi52MS5SZXN0b3JlVm9sdW1lUmVxdWVzdBogLndhcnJlbi52MS5SZXN0b3JlVm9sdW1lUmVzcG9uc2UiCsqlGQYKAgIDGAEoARJXCgpNb3ZlVm9sdW1lEhwud2FycmVuLnYxLk1vdmVWb2x1bWVSZXF1ZXN0Gh0ud2FycmVuLnYxLk1vdmVWb2x1bWVSZXNwb25zZSIKyqUZBgoCAgMYATABQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_condition, file_warren_v1_meta]);
+  fileDesc("ChZ3YXJyZW4vdjEvdm9sdW1lLnByb3RvEgl3YXJyZW4udjEiTAoGVm9sdW1lEh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRIjCgRzcGVjGAIgASgLMhUud2FycmVuLnYxLlZvbHVtZVNwZWMi8QEKClZvbHVtZVNwZWMSDAoEbmFtZRgBIAEoCRIOCgZkcml2ZXIYAiABKAkSMwoHb3B0aW9ucxgDIAMoCzIiLndhcnJlbi52MS5Wb2x1bWVTcGVjLk9wdGlvbnNFbnRyeRIxCgZsYWJlbHMYBCADKAsyIS53YXJyZW4udjEuVm9sdW1lU3BlYy5MYWJlbHNFbnRyeRouCgxPcHRpb25zRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ARotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIpkCCgpWb2x1bWVDb3B5Eh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRIRCgl2b2x1bWVfaWQYAiABKAkSEwoLdm9sdW1lX25hbWUYAyABKAkSDwoHbm9kZV9pZBgEIAEoCRINCgVzbG90cxgFIAMoCRIOCgZzdG9yZWQYBiABKAgSEAoIZGVsZXRpbmcYByABKAgSIwoEaG9sZBgIIAEoCzIVLndhcnJlbi52MS5Wb2x1bWVIb2xkEg8KB2RhdGFfaWQYCSABKAkSEwoLYmVnYW5fZW1wdHkYCiABKAgSJgoHdW5rbm93bhgLIAEoCzIVLndhcnJlbi52MS5Wb2x1bWVTcGVjEg8KB3VzZWRfYXQYDCABKAQiRwoKVm9sdW1lSG9sZBItCglvcGVyYXRpb24YASABKA4yGi53YXJyZW4udjEuVm9sdW1lT3BlcmF0aW9uEgoKAmlkGAIgASgJIsUBCgtWb2x1bWVFbnRyeRIhCgZ2b2x1bWUYASABKAsyES53YXJyZW4udjEuVm9sdW1lEioKBmNvcGllcxgCIAMoCzIaLndhcnJlbi52MS5Wb2x1bWVDb3B5RW50cnkSEAoIc2VydmljZXMYAyADKAkSJwoJY29uZGl0aW9uGAQgASgLMhQud2FycmVuLnYxLkNvbmRpdGlvbhIsCgtsYXN0X2JhY2t1cBgFIAEoCzIXLndhcnJlbi52MS5Wb2x1bWVCYWNrdXAiiAEKDFZvbHVtZUJhY2t1cBIQCghzY2hlZHVsZRgBIAEoCRILCgNydW4YAiABKAQSJgoCYXQYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEgwKBGZpbGUYBCABKAkSEgoKc2l6ZV9ieXRlcxgFIAEoAxIPCgdtYW5hZ2VyGAYgASgJIpUBCg9Wb2x1bWVDb3B5RW50cnkSIwoEY29weRgBIAEoCzIVLndhcnJlbi52MS5Wb2x1bWVDb3B5EhAKCGhvc3RuYW1lGAIgASgJEhEKCXJlYWNoYWJsZRgDIAEoCBIXCgpzaXplX2J5dGVzGAQgASgDSACIAQESEAoIY291bnRpbmcYBSABKAhCDQoLX3NpemVfYnl0ZXMiOgoTQ3JlYXRlVm9sdW1lUmVxdWVzdBIjCgRzcGVjGAEgASgLMhUud2FycmVuLnYxLlZvbHVtZVNwZWMiOQoUQ3JlYXRlVm9sdW1lUmVzcG9uc2USIQoGdm9sdW1lGAEgASgLMhEud2FycmVuLnYxLlZvbHVtZSJKChJMaXN0Vm9sdW1lc1JlcXVlc3QSEQoJcGFnZV9zaXplGAEgASgNEhIKCnBhZ2VfdG9rZW4YAiABKAkSDQoFc2l6ZXMYAyABKAgigAEKE0xpc3RWb2x1bWVzUmVzcG9uc2USJwoHdm9sdW1lcxgBIAMoCzIWLndhcnJlbi52MS5Wb2x1bWVFbnRyeRIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAkSJwoHdW5rbm93bhgDIAMoCzIWLndhcnJlbi52MS5Wb2x1bWVFbnRyeSIwChJBZG9wdFZvbHVtZVJlcXVlc3QSDAoEbmFtZRgBIAEoCRIMCgRub2RlGAIgASgJIjgKE0Fkb3B0Vm9sdW1lUmVzcG9uc2USIQoGdm9sdW1lGAEgASgLMhEud2FycmVuLnYxLlZvbHVtZSIgChBHZXRWb2x1bWVSZXF1ZXN0EgwKBG5hbWUYASABKAkiOgoRR2V0Vm9sdW1lUmVzcG9uc2USJQoFZW50cnkYASABKAsyFi53YXJyZW4udjEuVm9sdW1lRW50cnkiMQoTRGVsZXRlVm9sdW1lUmVxdWVzdBIMCgRuYW1lGAEgASgJEgwKBG5vZGUYAiABKAkiVAoURGVsZXRlVm9sdW1lUmVzcG9uc2USIQoGdm9sdW1lGAEgASgLMhEud2FycmVuLnYxLlZvbHVtZRIZChF1bnJlYWNoYWJsZV9ub2RlcxgCIAMoCSKRAQoTUHJ1bmVWb2x1bWVzUmVxdWVzdBIPCgdkcnlfcnVuGAEgASgIEjoKBmxhYmVscxgCIAMoCzIqLndhcnJlbi52MS5QcnVuZVZvbHVtZXNSZXF1ZXN0LkxhYmVsc0VudHJ5Gi0KC0xhYmVsc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoCToCOAEiPwoUUHJ1bmVWb2x1bWVzUmVzcG9uc2USJwoHdm9sdW1lcxgBIAMoCzIWLndhcnJlbi52MS5Wb2x1bWVFbnRyeSI/ChNCYWNrVXBWb2x1bWVSZXF1ZXN0EgwKBG5hbWUYASABKAkSDAoEbm9kZRgCIAEoCRIMCgRzdG9wGAMgASgIIpwBChRCYWNrVXBWb2x1bWVSZXNwb25zZRIxCgtjb25zaXN0ZW5jeRgBIAEoDjIcLndhcnJlbi52MS5CYWNrdXBDb25zaXN0ZW5jeRIMCgRub2RlGAIgASgJEgwKBGRhdGEYAyABKAwSEgoKcmVhZF9ieXRlcxgEIAEoAxITCgt0b3RhbF9ieXRlcxgFIAEoAxIMCgRkb25lGAYgASgIIlIKFFJlc3RvcmVWb2x1bWVSZXF1ZXN0EiwKBXN0YXJ0GAEgASgLMh0ud2FycmVuLnYxLlJlc3RvcmVWb2x1bWVTdGFydBIMCgRkYXRhGAIgASgMImEKElJlc3RvcmVWb2x1bWVTdGFydBIMCgRuYW1lGAEgASgJEgwKBG5vZGUYAiABKAkSDwoHcmVwbGFjZRgDIAEoCBIMCgRzdG9wGAQgASgIEhAKCGFkZF9jb3B5GAUgASgIImwKFVJlc3RvcmVWb2x1bWVSZXNwb25zZRIMCgRub2RlGAEgASgJEg0KBWZpbGVzGAIgASgDEhIKCnNpemVfYnl0ZXMYAyABKAMSEAoId2FybmluZ3MYBCADKAkSEAoIc2VydmljZXMYBSADKAkiSgoaUmVzdG9yZUxhdGVzdEJhY2t1cFJlcXVlc3QSLAoFc3RhcnQYASABKAsyHS53YXJyZW4udjEuUmVzdG9yZVZvbHVtZVN0YXJ0Ip0BChtSZXN0b3JlTGF0ZXN0QmFja3VwUmVzcG9uc2USJwoGYmFja3VwGAEgASgLMhcud2FycmVuLnYxLlZvbHVtZUJhY2t1cBISCgpzZW50X2J5dGVzGAIgASgDEjAKBnJlc3VsdBgDIAEoCzIgLndhcnJlbi52MS5SZXN0b3JlVm9sdW1lUmVzcG9uc2USDwoHcmVzdW1lZBgEIAMoCSI2ChVSZWFkQmFja3VwRmlsZVJlcXVlc3QSEAoIc2NoZWR1bGUYASABKAkSCwoDcnVuGAIgASgEIiYKFlJlYWRCYWNrdXBGaWxlUmVzcG9uc2USDAoEZGF0YRgBIAEoDCI7ChFNb3ZlVm9sdW1lUmVxdWVzdBIMCgRuYW1lGAEgASgJEgoKAnRvGAIgASgJEgwKBGZyb20YAyABKAki1AEKEk1vdmVWb2x1bWVSZXNwb25zZRIjCgVwaGFzZRgBIAEoDjIULndhcnJlbi52MS5Nb3ZlUGhhc2USFAoMY29waWVkX2J5dGVzGAIgASgDEhMKC3RvdGFsX2J5dGVzGAMgASgDEisKCGRvd250aW1lGAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEi4KCnN0b3BwZWRfYXQYBSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhEKCXByZXBhcmluZxgGIAEoCSqJAQoPVm9sdW1lT3BlcmF0aW9uEiAKHFZPTFVNRV9PUEVSQVRJT05fVU5TUEVDSUZJRUQQABIbChdWT0xVTUVfT1BFUkFUSU9OX0JBQ0tVUBABEhwKGFZPTFVNRV9PUEVSQVRJT05fUkVTVE9SRRACEhkKFVZPTFVNRV9PUEVSQVRJT05fTU9WRRADKpUBChFCYWNrdXBDb25zaXN0ZW5jeRIiCh5CQUNLVVBfQ09OU0lTVEVOQ1lfVU5TUEVDSUZJRUQQABIeChpCQUNLVVBfQ09OU0lTVEVOQ1lfU1RPUFBFRBABEh8KG0JBQ0tVUF9DT05TSVNURU5DWV9TTkFQU0hPVBACEhsKF0JBQ0tVUF9DT05TSVNURU5DWV9MSVZFEAMqoAEKCU1vdmVQaGFzZRIaChZNT1ZFX1BIQVNFX1VOU1BFQ0lGSUVEEAASFgoSTU9WRV9QSEFTRV9DT1BZSU5HEAESFwoTTU9WRV9QSEFTRV9TVE9QUElORxACEhgKFE1PVkVfUEhBU0VfRklOSVNISU5HEAMSFwoTTU9WRV9QSEFTRV9TVEFSVElORxAEEhMKD01PVkVfUEhBU0VfRE9ORRAFMqQICg1Wb2x1bWVTZXJ2aWNlElsKDENyZWF0ZVZvbHVtZRIeLndhcnJlbi52MS5DcmVhdGVWb2x1bWVSZXF1ZXN0Gh8ud2FycmVuLnYxLkNyZWF0ZVZvbHVtZVJlc3BvbnNlIgrKpRkGCgICAxgBEloKC0xpc3RWb2x1bWVzEh0ud2FycmVuLnYxLkxpc3RWb2x1bWVzUmVxdWVzdBoeLndhcnJlbi52MS5MaXN0Vm9sdW1lc1Jlc3BvbnNlIgyQAgHKpRkFCgMBAgMSVAoJR2V0Vm9sdW1lEhsud2FycmVuLnYxLkdldFZvbHVtZVJlcXVlc3QaHC53YXJyZW4udjEuR2V0Vm9sdW1lUmVzcG9uc2UiDJACAcqlGQUKAwECAxJYCgtBZG9wdFZvbHVtZRIdLndhcnJlbi52MS5BZG9wdFZvbHVtZVJlcXVlc3QaHi53YXJyZW4udjEuQWRvcHRWb2x1bWVSZXNwb25zZSIKyqUZBgoCAgMYARJbCgxEZWxldGVWb2x1bWUSHi53YXJyZW4udjEuRGVsZXRlVm9sdW1lUmVxdWVzdBofLndhcnJlbi52MS5EZWxldGVWb2x1bWVSZXNwb25zZSIKyqUZBgoCAgMYARJbCgxQcnVuZVZvbHVtZXMSHi53YXJyZW4udjEuUHJ1bmVWb2x1bWVzUmVxdWVzdBofLndhcnJlbi52MS5QcnVuZVZvbHVtZXNSZXNwb25zZSIKyqUZBgoCAgMYARJdCgxCYWNrVXBWb2x1bWUSHi53YXJyZW4udjEuQmFja1VwVm9sdW1lUmVxdWVzdBofLndhcnJlbi52MS5CYWNrVXBWb2x1bWVSZXNwb25zZSIKyqUZBgoCAgMYATABEmAKDVJlc3RvcmVWb2x1bWUSHy53YXJyZW4udjEuUmVzdG9yZVZvbHVtZVJlcXVlc3QaIC53YXJyZW4udjEuUmVzdG9yZVZvbHVtZVJlc3BvbnNlIgrKpRkGCgICAxgBKAEScgoTUmVzdG9yZUxhdGVzdEJhY2t1cBIlLndhcnJlbi52MS5SZXN0b3JlTGF0ZXN0QmFja3VwUmVxdWVzdBomLndhcnJlbi52MS5SZXN0b3JlTGF0ZXN0QmFja3VwUmVzcG9uc2UiCsqlGQYKAgIDGAEwARJiCg5SZWFkQmFja3VwRmlsZRIgLndhcnJlbi52MS5SZWFkQmFja3VwRmlsZVJlcXVlc3QaIS53YXJyZW4udjEuUmVhZEJhY2t1cEZpbGVSZXNwb25zZSIJyqUZBQoBBSABMAESVwoKTW92ZVZvbHVtZRIcLndhcnJlbi52MS5Nb3ZlVm9sdW1lUmVxdWVzdBodLndhcnJlbi52MS5Nb3ZlVm9sdW1lUmVzcG9uc2UiCsqlGQYKAgIDGAEwAUIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_condition, file_warren_v1_meta]);
 
 /**
  * A folder for the data of tasks, which exists until a user deletes it.
@@ -238,6 +238,13 @@ export type VolumeEntry = Message<"warren.v1.VolumeEntry"> & {
    * @generated from field: warren.v1.Condition condition = 4;
    */
   condition?: Condition | undefined;
+
+  /**
+   * The newest backup that a schedule has written, and that RestoreLatestBackup would restore.
+   *
+   * @generated from field: warren.v1.VolumeBackup last_backup = 5;
+   */
+  lastBackup?: VolumeBackup | undefined;
 };
 
 /**
@@ -246,6 +253,56 @@ export type VolumeEntry = Message<"warren.v1.VolumeEntry"> & {
  */
 export const VolumeEntrySchema: GenMessage<VolumeEntry> = /*@__PURE__*/
   messageDesc(file_warren_v1_volume, 4);
+
+/**
+ * A backup of a volume that a schedule has written.
+ *
+ * @generated from message warren.v1.VolumeBackup
+ */
+export type VolumeBackup = Message<"warren.v1.VolumeBackup"> & {
+  /**
+   * The name of the schedule, and the number of its run.
+   *
+   * @generated from field: string schedule = 1;
+   */
+  schedule: string;
+
+  /**
+   * @generated from field: uint64 run = 2;
+   */
+  run: bigint;
+
+  /**
+   * When the run started. Later changes can be missing from the backup.
+   *
+   * @generated from field: google.protobuf.Timestamp at = 3;
+   */
+  at?: Timestamp | undefined;
+
+  /**
+   * The same as in ScheduleRun.
+   *
+   * @generated from field: string file = 4;
+   */
+  file: string;
+
+  /**
+   * @generated from field: int64 size_bytes = 5;
+   */
+  sizeBytes: bigint;
+
+  /**
+   * @generated from field: string manager = 6;
+   */
+  manager: string;
+};
+
+/**
+ * Describes the message warren.v1.VolumeBackup.
+ * Use `create(VolumeBackupSchema)` to create a new message.
+ */
+export const VolumeBackupSchema: GenMessage<VolumeBackup> = /*@__PURE__*/
+  messageDesc(file_warren_v1_volume, 5);
 
 /**
  * @generated from message warren.v1.VolumeCopyEntry
@@ -288,7 +345,7 @@ export type VolumeCopyEntry = Message<"warren.v1.VolumeCopyEntry"> & {
  * Use `create(VolumeCopyEntrySchema)` to create a new message.
  */
 export const VolumeCopyEntrySchema: GenMessage<VolumeCopyEntry> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 5);
+  messageDesc(file_warren_v1_volume, 6);
 
 /**
  * @generated from message warren.v1.CreateVolumeRequest
@@ -305,7 +362,7 @@ export type CreateVolumeRequest = Message<"warren.v1.CreateVolumeRequest"> & {
  * Use `create(CreateVolumeRequestSchema)` to create a new message.
  */
 export const CreateVolumeRequestSchema: GenMessage<CreateVolumeRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 6);
+  messageDesc(file_warren_v1_volume, 7);
 
 /**
  * @generated from message warren.v1.CreateVolumeResponse
@@ -322,7 +379,7 @@ export type CreateVolumeResponse = Message<"warren.v1.CreateVolumeResponse"> & {
  * Use `create(CreateVolumeResponseSchema)` to create a new message.
  */
 export const CreateVolumeResponseSchema: GenMessage<CreateVolumeResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 7);
+  messageDesc(file_warren_v1_volume, 8);
 
 /**
  * @generated from message warren.v1.ListVolumesRequest
@@ -355,7 +412,7 @@ export type ListVolumesRequest = Message<"warren.v1.ListVolumesRequest"> & {
  * Use `create(ListVolumesRequestSchema)` to create a new message.
  */
 export const ListVolumesRequestSchema: GenMessage<ListVolumesRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 8);
+  messageDesc(file_warren_v1_volume, 9);
 
 /**
  * @generated from message warren.v1.ListVolumesResponse
@@ -387,7 +444,7 @@ export type ListVolumesResponse = Message<"warren.v1.ListVolumesResponse"> & {
  * Use `create(ListVolumesResponseSchema)` to create a new message.
  */
 export const ListVolumesResponseSchema: GenMessage<ListVolumesResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 9);
+  messageDesc(file_warren_v1_volume, 10);
 
 /**
  * @generated from message warren.v1.AdoptVolumeRequest
@@ -412,7 +469,7 @@ export type AdoptVolumeRequest = Message<"warren.v1.AdoptVolumeRequest"> & {
  * Use `create(AdoptVolumeRequestSchema)` to create a new message.
  */
 export const AdoptVolumeRequestSchema: GenMessage<AdoptVolumeRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 10);
+  messageDesc(file_warren_v1_volume, 11);
 
 /**
  * @generated from message warren.v1.AdoptVolumeResponse
@@ -429,7 +486,7 @@ export type AdoptVolumeResponse = Message<"warren.v1.AdoptVolumeResponse"> & {
  * Use `create(AdoptVolumeResponseSchema)` to create a new message.
  */
 export const AdoptVolumeResponseSchema: GenMessage<AdoptVolumeResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 11);
+  messageDesc(file_warren_v1_volume, 12);
 
 /**
  * @generated from message warren.v1.GetVolumeRequest
@@ -446,7 +503,7 @@ export type GetVolumeRequest = Message<"warren.v1.GetVolumeRequest"> & {
  * Use `create(GetVolumeRequestSchema)` to create a new message.
  */
 export const GetVolumeRequestSchema: GenMessage<GetVolumeRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 12);
+  messageDesc(file_warren_v1_volume, 13);
 
 /**
  * @generated from message warren.v1.GetVolumeResponse
@@ -463,7 +520,7 @@ export type GetVolumeResponse = Message<"warren.v1.GetVolumeResponse"> & {
  * Use `create(GetVolumeResponseSchema)` to create a new message.
  */
 export const GetVolumeResponseSchema: GenMessage<GetVolumeResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 13);
+  messageDesc(file_warren_v1_volume, 14);
 
 /**
  * @generated from message warren.v1.DeleteVolumeRequest
@@ -487,7 +544,7 @@ export type DeleteVolumeRequest = Message<"warren.v1.DeleteVolumeRequest"> & {
  * Use `create(DeleteVolumeRequestSchema)` to create a new message.
  */
 export const DeleteVolumeRequestSchema: GenMessage<DeleteVolumeRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 14);
+  messageDesc(file_warren_v1_volume, 15);
 
 /**
  * @generated from message warren.v1.DeleteVolumeResponse
@@ -511,7 +568,7 @@ export type DeleteVolumeResponse = Message<"warren.v1.DeleteVolumeResponse"> & {
  * Use `create(DeleteVolumeResponseSchema)` to create a new message.
  */
 export const DeleteVolumeResponseSchema: GenMessage<DeleteVolumeResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 15);
+  messageDesc(file_warren_v1_volume, 16);
 
 /**
  * @generated from message warren.v1.PruneVolumesRequest
@@ -537,7 +594,7 @@ export type PruneVolumesRequest = Message<"warren.v1.PruneVolumesRequest"> & {
  * Use `create(PruneVolumesRequestSchema)` to create a new message.
  */
 export const PruneVolumesRequestSchema: GenMessage<PruneVolumesRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 16);
+  messageDesc(file_warren_v1_volume, 17);
 
 /**
  * @generated from message warren.v1.PruneVolumesResponse
@@ -554,7 +611,7 @@ export type PruneVolumesResponse = Message<"warren.v1.PruneVolumesResponse"> & {
  * Use `create(PruneVolumesResponseSchema)` to create a new message.
  */
 export const PruneVolumesResponseSchema: GenMessage<PruneVolumesResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 17);
+  messageDesc(file_warren_v1_volume, 18);
 
 /**
  * @generated from message warren.v1.BackUpVolumeRequest
@@ -585,7 +642,7 @@ export type BackUpVolumeRequest = Message<"warren.v1.BackUpVolumeRequest"> & {
  * Use `create(BackUpVolumeRequestSchema)` to create a new message.
  */
 export const BackUpVolumeRequestSchema: GenMessage<BackUpVolumeRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 18);
+  messageDesc(file_warren_v1_volume, 19);
 
 /**
  * @generated from message warren.v1.BackUpVolumeResponse
@@ -637,7 +694,7 @@ export type BackUpVolumeResponse = Message<"warren.v1.BackUpVolumeResponse"> & {
  * Use `create(BackUpVolumeResponseSchema)` to create a new message.
  */
 export const BackUpVolumeResponseSchema: GenMessage<BackUpVolumeResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 19);
+  messageDesc(file_warren_v1_volume, 20);
 
 /**
  * @generated from message warren.v1.RestoreVolumeRequest
@@ -663,7 +720,7 @@ export type RestoreVolumeRequest = Message<"warren.v1.RestoreVolumeRequest"> & {
  * Use `create(RestoreVolumeRequestSchema)` to create a new message.
  */
 export const RestoreVolumeRequestSchema: GenMessage<RestoreVolumeRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 20);
+  messageDesc(file_warren_v1_volume, 21);
 
 /**
  * @generated from message warren.v1.RestoreVolumeStart
@@ -682,7 +739,8 @@ export type RestoreVolumeStart = Message<"warren.v1.RestoreVolumeStart"> & {
   node: string;
 
   /**
-   * Replace the files of a volume that is not empty.
+   * Replace the files of a volume that is not empty. If the only copy is on a node that is down, another
+   * node receives the files, and the old copy becomes an unknown volume with another name.
    *
    * @generated from field: bool replace = 3;
    */
@@ -709,7 +767,7 @@ export type RestoreVolumeStart = Message<"warren.v1.RestoreVolumeStart"> & {
  * Use `create(RestoreVolumeStartSchema)` to create a new message.
  */
 export const RestoreVolumeStartSchema: GenMessage<RestoreVolumeStart> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 21);
+  messageDesc(file_warren_v1_volume, 22);
 
 /**
  * @generated from message warren.v1.RestoreVolumeResponse
@@ -731,6 +789,18 @@ export type RestoreVolumeResponse = Message<"warren.v1.RestoreVolumeResponse"> &
    * @generated from field: int64 size_bytes = 3;
    */
   sizeBytes: bigint;
+
+  /**
+   * @generated from field: repeated string warnings = 4;
+   */
+  warnings: string[];
+
+  /**
+   * The names of the services whose tasks use the restored copy.
+   *
+   * @generated from field: repeated string services = 5;
+   */
+  services: string[];
 };
 
 /**
@@ -738,7 +808,107 @@ export type RestoreVolumeResponse = Message<"warren.v1.RestoreVolumeResponse"> &
  * Use `create(RestoreVolumeResponseSchema)` to create a new message.
  */
 export const RestoreVolumeResponseSchema: GenMessage<RestoreVolumeResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 22);
+  messageDesc(file_warren_v1_volume, 23);
+
+/**
+ * @generated from message warren.v1.RestoreLatestBackupRequest
+ */
+export type RestoreLatestBackupRequest = Message<"warren.v1.RestoreLatestBackupRequest"> & {
+  /**
+   * @generated from field: warren.v1.RestoreVolumeStart start = 1;
+   */
+  start?: RestoreVolumeStart | undefined;
+};
+
+/**
+ * Describes the message warren.v1.RestoreLatestBackupRequest.
+ * Use `create(RestoreLatestBackupRequestSchema)` to create a new message.
+ */
+export const RestoreLatestBackupRequestSchema: GenMessage<RestoreLatestBackupRequest> = /*@__PURE__*/
+  messageDesc(file_warren_v1_volume, 24);
+
+/**
+ * @generated from message warren.v1.RestoreLatestBackupResponse
+ */
+export type RestoreLatestBackupResponse = Message<"warren.v1.RestoreLatestBackupResponse"> & {
+  /**
+   * Set in the first message.
+   *
+   * @generated from field: warren.v1.VolumeBackup backup = 1;
+   */
+  backup?: VolumeBackup | undefined;
+
+  /**
+   * How many bytes of the backup have been sent to the node.
+   *
+   * @generated from field: int64 sent_bytes = 2;
+   */
+  sentBytes: bigint;
+
+  /**
+   * Set in the last message.
+   *
+   * @generated from field: warren.v1.RestoreVolumeResponse result = 3;
+   */
+  result?: RestoreVolumeResponse | undefined;
+
+  /**
+   * The names of the schedules that were resumed. Set in the last message.
+   *
+   * @generated from field: repeated string resumed = 4;
+   */
+  resumed: string[];
+};
+
+/**
+ * Describes the message warren.v1.RestoreLatestBackupResponse.
+ * Use `create(RestoreLatestBackupResponseSchema)` to create a new message.
+ */
+export const RestoreLatestBackupResponseSchema: GenMessage<RestoreLatestBackupResponse> = /*@__PURE__*/
+  messageDesc(file_warren_v1_volume, 25);
+
+/**
+ * @generated from message warren.v1.ReadBackupFileRequest
+ */
+export type ReadBackupFileRequest = Message<"warren.v1.ReadBackupFileRequest"> & {
+  /**
+   * The name of a schedule, and the number of one of its runs.
+   *
+   * @generated from field: string schedule = 1;
+   */
+  schedule: string;
+
+  /**
+   * @generated from field: uint64 run = 2;
+   */
+  run: bigint;
+};
+
+/**
+ * Describes the message warren.v1.ReadBackupFileRequest.
+ * Use `create(ReadBackupFileRequestSchema)` to create a new message.
+ */
+export const ReadBackupFileRequestSchema: GenMessage<ReadBackupFileRequest> = /*@__PURE__*/
+  messageDesc(file_warren_v1_volume, 26);
+
+/**
+ * @generated from message warren.v1.ReadBackupFileResponse
+ */
+export type ReadBackupFileResponse = Message<"warren.v1.ReadBackupFileResponse"> & {
+  /**
+   * The next part of the file.
+   *
+   * @generated from field: bytes data = 1;
+   */
+  data: Uint8Array;
+};
+
+/**
+ * Describes the message warren.v1.ReadBackupFileResponse.
+ * Use `create(ReadBackupFileResponseSchema)` to create a new message.
+ */
+export const ReadBackupFileResponseSchema: GenMessage<ReadBackupFileResponse> = /*@__PURE__*/
+  messageDesc(file_warren_v1_volume, 27);
 
 /**
  * @generated from message warren.v1.MoveVolumeRequest
@@ -769,7 +939,7 @@ export type MoveVolumeRequest = Message<"warren.v1.MoveVolumeRequest"> & {
  * Use `create(MoveVolumeRequestSchema)` to create a new message.
  */
 export const MoveVolumeRequestSchema: GenMessage<MoveVolumeRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 23);
+  messageDesc(file_warren_v1_volume, 28);
 
 /**
  * @generated from message warren.v1.MoveVolumeResponse
@@ -816,7 +986,7 @@ export type MoveVolumeResponse = Message<"warren.v1.MoveVolumeResponse"> & {
  * Use `create(MoveVolumeResponseSchema)` to create a new message.
  */
 export const MoveVolumeResponseSchema: GenMessage<MoveVolumeResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_volume, 24);
+  messageDesc(file_warren_v1_volume, 29);
 
 /**
  * What a command does with the files of a volume.
@@ -1027,6 +1197,27 @@ export const VolumeService: GenService<{
     methodKind: "client_streaming";
     input: typeof RestoreVolumeRequestSchema;
     output: typeof RestoreVolumeResponseSchema;
+  },
+  /**
+   * Is like RestoreVolume, but the managers read the newest backup that a schedule has written. It
+   * also resumes the schedules that were paused because the data was lost.
+   *
+   * @generated from rpc warren.v1.VolumeService.RestoreLatestBackup
+   */
+  restoreLatestBackup: {
+    methodKind: "server_streaming";
+    input: typeof RestoreLatestBackupRequestSchema;
+    output: typeof RestoreLatestBackupResponseSchema;
+  },
+  /**
+   * Sends the leader an encrypted backup that is on the disk of this manager.
+   *
+   * @generated from rpc warren.v1.VolumeService.ReadBackupFile
+   */
+  readBackupFile: {
+    methodKind: "server_streaming";
+    input: typeof ReadBackupFileRequestSchema;
+    output: typeof ReadBackupFileResponseSchema;
   },
   /**
    * Moves the copy of a volume to another node, with the tasks that use it.
