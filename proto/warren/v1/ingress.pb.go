@@ -32,7 +32,6 @@ type AttendIngressRequest struct {
 	//	*AttendIngressRequest_Certificates
 	//	*AttendIngressRequest_Renewed
 	//	*AttendIngressRequest_Requests
-	//	*AttendIngressRequest_Answered
 	Message       isAttendIngressRequest_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -129,15 +128,6 @@ func (x *AttendIngressRequest) GetRequests() *RequestCounts {
 	return nil
 }
 
-func (x *AttendIngressRequest) GetAnswered() *AnsweredRequests {
-	if x != nil {
-		if x, ok := x.Message.(*AttendIngressRequest_Answered); ok {
-			return x.Answered
-		}
-	}
-	return nil
-}
-
 type isAttendIngressRequest_Message interface {
 	isAttendIngressRequest_Message()
 }
@@ -170,11 +160,6 @@ type AttendIngressRequest_Requests struct {
 	Requests *RequestCounts `protobuf:"bytes,6,opt,name=requests,proto3,oneof"`
 }
 
-type AttendIngressRequest_Answered struct {
-	// Sent at most once a second, and only after IngressUpdate.wants_answered.
-	Answered *AnsweredRequests `protobuf:"bytes,7,opt,name=answered,proto3,oneof"`
-}
-
 func (*AttendIngressRequest_Hello) isAttendIngressRequest_Message() {}
 
 func (*AttendIngressRequest_Applied) isAttendIngressRequest_Message() {}
@@ -186,107 +171,6 @@ func (*AttendIngressRequest_Certificates) isAttendIngressRequest_Message() {}
 func (*AttendIngressRequest_Renewed) isAttendIngressRequest_Message() {}
 
 func (*AttendIngressRequest_Requests) isAttendIngressRequest_Message() {}
-
-func (*AttendIngressRequest_Answered) isAttendIngressRequest_Message() {}
-
-// The web requests that have ended since the last such message.
-type AnsweredRequests struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// By the id of the service.
-	Services      map[string]*AnsweredCount `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *AnsweredRequests) Reset() {
-	*x = AnsweredRequests{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *AnsweredRequests) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*AnsweredRequests) ProtoMessage() {}
-
-func (x *AnsweredRequests) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use AnsweredRequests.ProtoReflect.Descriptor instead.
-func (*AnsweredRequests) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *AnsweredRequests) GetServices() map[string]*AnsweredCount {
-	if x != nil {
-		return x.Services
-	}
-	return nil
-}
-
-type AnsweredCount struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Requests uint64                 `protobuf:"varint,1,opt,name=requests,proto3" json:"requests,omitempty"`
-	// The requests that were answered with a status of 500 or more.
-	Errors        uint64 `protobuf:"varint,2,opt,name=errors,proto3" json:"errors,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *AnsweredCount) Reset() {
-	*x = AnsweredCount{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *AnsweredCount) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*AnsweredCount) ProtoMessage() {}
-
-func (x *AnsweredCount) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use AnsweredCount.ProtoReflect.Descriptor instead.
-func (*AnsweredCount) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *AnsweredCount) GetRequests() uint64 {
-	if x != nil {
-		return x.Requests
-	}
-	return 0
-}
-
-func (x *AnsweredCount) GetErrors() uint64 {
-	if x != nil {
-		return x.Errors
-	}
-	return 0
-}
 
 type AttendIngressResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -301,7 +185,7 @@ type AttendIngressResponse struct {
 
 func (x *AttendIngressResponse) Reset() {
 	*x = AttendIngressResponse{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[3]
+	mi := &file_warren_v1_ingress_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -313,7 +197,7 @@ func (x *AttendIngressResponse) String() string {
 func (*AttendIngressResponse) ProtoMessage() {}
 
 func (x *AttendIngressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[3]
+	mi := &file_warren_v1_ingress_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -326,7 +210,7 @@ func (x *AttendIngressResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttendIngressResponse.ProtoReflect.Descriptor instead.
 func (*AttendIngressResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{3}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *AttendIngressResponse) GetMessage() isAttendIngressResponse_Message {
@@ -384,7 +268,7 @@ type IngressHello struct {
 
 func (x *IngressHello) Reset() {
 	*x = IngressHello{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[4]
+	mi := &file_warren_v1_ingress_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -396,7 +280,7 @@ func (x *IngressHello) String() string {
 func (*IngressHello) ProtoMessage() {}
 
 func (x *IngressHello) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[4]
+	mi := &file_warren_v1_ingress_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -409,7 +293,7 @@ func (x *IngressHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressHello.ProtoReflect.Descriptor instead.
 func (*IngressHello) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{4}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *IngressHello) GetVersion() string {
@@ -442,16 +326,14 @@ type IngressUpdate struct {
 	// The names of files that are gone.
 	RemovedFiles []string `protobuf:"bytes,7,rep,name=removed_files,json=removedFiles,proto3" json:"removed_files,omitempty"`
 	// Set in full updates, and when it has changed.
-	Settings *IngressSettings `protobuf:"bytes,8,opt,name=settings,proto3" json:"settings,omitempty"`
-	// The agent accepts AnsweredRequests. Set in full updates.
-	WantsAnswered bool `protobuf:"varint,9,opt,name=wants_answered,json=wantsAnswered,proto3" json:"wants_answered,omitempty"`
+	Settings      *IngressSettings `protobuf:"bytes,8,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *IngressUpdate) Reset() {
 	*x = IngressUpdate{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[5]
+	mi := &file_warren_v1_ingress_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -463,7 +345,7 @@ func (x *IngressUpdate) String() string {
 func (*IngressUpdate) ProtoMessage() {}
 
 func (x *IngressUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[5]
+	mi := &file_warren_v1_ingress_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -476,7 +358,7 @@ func (x *IngressUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressUpdate.ProtoReflect.Descriptor instead.
 func (*IngressUpdate) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *IngressUpdate) GetVersion() uint64 {
@@ -535,13 +417,6 @@ func (x *IngressUpdate) GetSettings() *IngressSettings {
 	return nil
 }
 
-func (x *IngressUpdate) GetWantsAnswered() bool {
-	if x != nil {
-		return x.WantsAnswered
-	}
-	return false
-}
-
 type IngressSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Acme  *AcmeSettings          `protobuf:"bytes,1,opt,name=acme,proto3" json:"acme,omitempty"`
@@ -560,7 +435,7 @@ type IngressSettings struct {
 
 func (x *IngressSettings) Reset() {
 	*x = IngressSettings{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[6]
+	mi := &file_warren_v1_ingress_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -572,7 +447,7 @@ func (x *IngressSettings) String() string {
 func (*IngressSettings) ProtoMessage() {}
 
 func (x *IngressSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[6]
+	mi := &file_warren_v1_ingress_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -585,7 +460,7 @@ func (x *IngressSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressSettings.ProtoReflect.Descriptor instead.
 func (*IngressSettings) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *IngressSettings) GetAcme() *AcmeSettings {
@@ -650,7 +525,7 @@ type WebService struct {
 
 func (x *WebService) Reset() {
 	*x = WebService{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[7]
+	mi := &file_warren_v1_ingress_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -662,7 +537,7 @@ func (x *WebService) String() string {
 func (*WebService) ProtoMessage() {}
 
 func (x *WebService) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[7]
+	mi := &file_warren_v1_ingress_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -675,7 +550,7 @@ func (x *WebService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WebService.ProtoReflect.Descriptor instead.
 func (*WebService) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *WebService) GetServiceId() string {
@@ -730,7 +605,7 @@ type WebTaskGroup struct {
 
 func (x *WebTaskGroup) Reset() {
 	*x = WebTaskGroup{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[8]
+	mi := &file_warren_v1_ingress_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -742,7 +617,7 @@ func (x *WebTaskGroup) String() string {
 func (*WebTaskGroup) ProtoMessage() {}
 
 func (x *WebTaskGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[8]
+	mi := &file_warren_v1_ingress_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -755,7 +630,7 @@ func (x *WebTaskGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WebTaskGroup.ProtoReflect.Descriptor instead.
 func (*WebTaskGroup) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *WebTaskGroup) GetWeight() uint32 {
@@ -796,7 +671,7 @@ type WebTask struct {
 
 func (x *WebTask) Reset() {
 	*x = WebTask{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[9]
+	mi := &file_warren_v1_ingress_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -808,7 +683,7 @@ func (x *WebTask) String() string {
 func (*WebTask) ProtoMessage() {}
 
 func (x *WebTask) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[9]
+	mi := &file_warren_v1_ingress_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -821,7 +696,7 @@ func (x *WebTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WebTask.ProtoReflect.Descriptor instead.
 func (*WebTask) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *WebTask) GetTaskId() string {
@@ -886,7 +761,7 @@ type SharedFile struct {
 
 func (x *SharedFile) Reset() {
 	*x = SharedFile{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[10]
+	mi := &file_warren_v1_ingress_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -898,7 +773,7 @@ func (x *SharedFile) String() string {
 func (*SharedFile) ProtoMessage() {}
 
 func (x *SharedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[10]
+	mi := &file_warren_v1_ingress_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -911,7 +786,7 @@ func (x *SharedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedFile.ProtoReflect.Descriptor instead.
 func (*SharedFile) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SharedFile) GetName() string {
@@ -937,7 +812,7 @@ type AppliedUpdate struct {
 
 func (x *AppliedUpdate) Reset() {
 	*x = AppliedUpdate{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[11]
+	mi := &file_warren_v1_ingress_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -949,7 +824,7 @@ func (x *AppliedUpdate) String() string {
 func (*AppliedUpdate) ProtoMessage() {}
 
 func (x *AppliedUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[11]
+	mi := &file_warren_v1_ingress_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -962,7 +837,7 @@ func (x *AppliedUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedUpdate.ProtoReflect.Descriptor instead.
 func (*AppliedUpdate) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AppliedUpdate) GetVersion() uint64 {
@@ -982,7 +857,7 @@ type AccessLines struct {
 
 func (x *AccessLines) Reset() {
 	*x = AccessLines{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[12]
+	mi := &file_warren_v1_ingress_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -994,7 +869,7 @@ func (x *AccessLines) String() string {
 func (*AccessLines) ProtoMessage() {}
 
 func (x *AccessLines) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[12]
+	mi := &file_warren_v1_ingress_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1007,7 +882,7 @@ func (x *AccessLines) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessLines.ProtoReflect.Descriptor instead.
 func (*AccessLines) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AccessLines) GetLines() []*AccessLine {
@@ -1028,7 +903,7 @@ type AccessLine struct {
 
 func (x *AccessLine) Reset() {
 	*x = AccessLine{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[13]
+	mi := &file_warren_v1_ingress_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1040,7 +915,7 @@ func (x *AccessLine) String() string {
 func (*AccessLine) ProtoMessage() {}
 
 func (x *AccessLine) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[13]
+	mi := &file_warren_v1_ingress_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1053,7 +928,7 @@ func (x *AccessLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessLine.ProtoReflect.Descriptor instead.
 func (*AccessLine) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AccessLine) GetServiceId() string {
@@ -1079,7 +954,7 @@ type CertificateStates struct {
 
 func (x *CertificateStates) Reset() {
 	*x = CertificateStates{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[14]
+	mi := &file_warren_v1_ingress_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1091,7 +966,7 @@ func (x *CertificateStates) String() string {
 func (*CertificateStates) ProtoMessage() {}
 
 func (x *CertificateStates) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[14]
+	mi := &file_warren_v1_ingress_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1104,7 +979,7 @@ func (x *CertificateStates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateStates.ProtoReflect.Descriptor instead.
 func (*CertificateStates) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CertificateStates) GetCertificates() []*CertificateState {
@@ -1126,7 +1001,7 @@ type RenewCertificate struct {
 
 func (x *RenewCertificate) Reset() {
 	*x = RenewCertificate{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[15]
+	mi := &file_warren_v1_ingress_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1138,7 +1013,7 @@ func (x *RenewCertificate) String() string {
 func (*RenewCertificate) ProtoMessage() {}
 
 func (x *RenewCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[15]
+	mi := &file_warren_v1_ingress_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1151,7 +1026,7 @@ func (x *RenewCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificate.ProtoReflect.Descriptor instead.
 func (*RenewCertificate) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RenewCertificate) GetId() uint64 {
@@ -1187,7 +1062,7 @@ type RenewedCertificate struct {
 
 func (x *RenewedCertificate) Reset() {
 	*x = RenewedCertificate{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[16]
+	mi := &file_warren_v1_ingress_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1199,7 +1074,7 @@ func (x *RenewedCertificate) String() string {
 func (*RenewedCertificate) ProtoMessage() {}
 
 func (x *RenewedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[16]
+	mi := &file_warren_v1_ingress_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1212,7 +1087,7 @@ func (x *RenewedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewedCertificate.ProtoReflect.Descriptor instead.
 func (*RenewedCertificate) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RenewedCertificate) GetId() uint64 {
@@ -1248,7 +1123,7 @@ type WriteSharedFileRequest struct {
 
 func (x *WriteSharedFileRequest) Reset() {
 	*x = WriteSharedFileRequest{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[17]
+	mi := &file_warren_v1_ingress_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1260,7 +1135,7 @@ func (x *WriteSharedFileRequest) String() string {
 func (*WriteSharedFileRequest) ProtoMessage() {}
 
 func (x *WriteSharedFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[17]
+	mi := &file_warren_v1_ingress_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1273,7 +1148,7 @@ func (x *WriteSharedFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSharedFileRequest.ProtoReflect.Descriptor instead.
 func (*WriteSharedFileRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *WriteSharedFileRequest) GetName() string {
@@ -1305,7 +1180,7 @@ type WriteSharedFileResponse struct {
 
 func (x *WriteSharedFileResponse) Reset() {
 	*x = WriteSharedFileResponse{}
-	mi := &file_warren_v1_ingress_proto_msgTypes[18]
+	mi := &file_warren_v1_ingress_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1317,7 +1192,7 @@ func (x *WriteSharedFileResponse) String() string {
 func (*WriteSharedFileResponse) ProtoMessage() {}
 
 func (x *WriteSharedFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_ingress_proto_msgTypes[18]
+	mi := &file_warren_v1_ingress_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1330,38 +1205,29 @@ func (x *WriteSharedFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSharedFileResponse.ProtoReflect.Descriptor instead.
 func (*WriteSharedFileResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{16}
 }
 
 var File_warren_v1_ingress_proto protoreflect.FileDescriptor
 
 const file_warren_v1_ingress_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/ingress.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x16warren/v1/access.proto\x1a\x1awarren/v1/comparison.proto\x1a\x15warren/v1/route.proto\"\xb3\x03\n" +
+	"\x17warren/v1/ingress.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x16warren/v1/access.proto\x1a\x1awarren/v1/comparison.proto\x1a\x15warren/v1/route.proto\"\xf8\x02\n" +
 	"\x14AttendIngressRequest\x12/\n" +
 	"\x05hello\x18\x01 \x01(\v2\x17.warren.v1.IngressHelloH\x00R\x05hello\x124\n" +
 	"\aapplied\x18\x02 \x01(\v2\x18.warren.v1.AppliedUpdateH\x00R\aapplied\x120\n" +
 	"\x06access\x18\x03 \x01(\v2\x16.warren.v1.AccessLinesH\x00R\x06access\x12B\n" +
 	"\fcertificates\x18\x04 \x01(\v2\x1c.warren.v1.CertificateStatesH\x00R\fcertificates\x129\n" +
 	"\arenewed\x18\x05 \x01(\v2\x1d.warren.v1.RenewedCertificateH\x00R\arenewed\x126\n" +
-	"\brequests\x18\x06 \x01(\v2\x18.warren.v1.RequestCountsH\x00R\brequests\x129\n" +
-	"\banswered\x18\a \x01(\v2\x1b.warren.v1.AnsweredRequestsH\x00R\bansweredB\x10\n" +
-	"\amessage\x12\x05\xbaH\x02\b\x01\"\xb0\x01\n" +
-	"\x10AnsweredRequests\x12E\n" +
-	"\bservices\x18\x01 \x03(\v2).warren.v1.AnsweredRequests.ServicesEntryR\bservices\x1aU\n" +
-	"\rServicesEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.warren.v1.AnsweredCountR\x05value:\x028\x01\"C\n" +
-	"\rAnsweredCount\x12\x1a\n" +
-	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
-	"\x06errors\x18\x02 \x01(\x04R\x06errors\"\x8b\x01\n" +
+	"\brequests\x18\x06 \x01(\v2\x18.warren.v1.RequestCountsH\x00R\brequestsB\x10\n" +
+	"\amessage\x12\x05\xbaH\x02\b\x01\"\x8b\x01\n" +
 	"\x15AttendIngressResponse\x122\n" +
 	"\x06update\x18\x01 \x01(\v2\x18.warren.v1.IngressUpdateH\x00R\x06update\x123\n" +
 	"\x05renew\x18\x02 \x01(\v2\x1b.warren.v1.RenewCertificateH\x00R\x05renewB\t\n" +
 	"\amessage\"M\n" +
 	"\fIngressHello\x12!\n" +
 	"\aversion\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18@R\aversion\x12\x1a\n" +
-	"\breplaced\x18\x02 \x01(\bR\breplaced\"\xe0\x02\n" +
+	"\breplaced\x18\x02 \x01(\bR\breplaced\"\xb9\x02\n" +
 	"\rIngressUpdate\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x12\n" +
 	"\x04full\x18\x02 \x01(\bR\x04full\x12\x12\n" +
@@ -1370,8 +1236,7 @@ const file_warren_v1_ingress_proto_rawDesc = "" +
 	"\x10removed_services\x18\x05 \x03(\tR\x0fremovedServices\x12+\n" +
 	"\x05files\x18\x06 \x03(\v2\x15.warren.v1.SharedFileR\x05files\x12#\n" +
 	"\rremoved_files\x18\a \x03(\tR\fremovedFiles\x126\n" +
-	"\bsettings\x18\b \x01(\v2\x1a.warren.v1.IngressSettingsR\bsettings\x12%\n" +
-	"\x0ewants_answered\x18\t \x01(\bR\rwantsAnswered\"\x95\x02\n" +
+	"\bsettings\x18\b \x01(\v2\x1a.warren.v1.IngressSettingsR\bsettings\"\x95\x02\n" +
 	"\x0fIngressSettings\x12+\n" +
 	"\x04acme\x18\x01 \x01(\v2\x17.warren.v1.AcmeSettingsR\x04acme\x121\n" +
 	"\x14manages_certificates\x18\x02 \x01(\bR\x13managesCertificates\x12\x1d\n" +
@@ -1453,69 +1318,63 @@ func file_warren_v1_ingress_proto_rawDescGZIP() []byte {
 	return file_warren_v1_ingress_proto_rawDescData
 }
 
-var file_warren_v1_ingress_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_warren_v1_ingress_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_warren_v1_ingress_proto_goTypes = []any{
 	(*AttendIngressRequest)(nil),    // 0: warren.v1.AttendIngressRequest
-	(*AnsweredRequests)(nil),        // 1: warren.v1.AnsweredRequests
-	(*AnsweredCount)(nil),           // 2: warren.v1.AnsweredCount
-	(*AttendIngressResponse)(nil),   // 3: warren.v1.AttendIngressResponse
-	(*IngressHello)(nil),            // 4: warren.v1.IngressHello
-	(*IngressUpdate)(nil),           // 5: warren.v1.IngressUpdate
-	(*IngressSettings)(nil),         // 6: warren.v1.IngressSettings
-	(*WebService)(nil),              // 7: warren.v1.WebService
-	(*WebTaskGroup)(nil),            // 8: warren.v1.WebTaskGroup
-	(*WebTask)(nil),                 // 9: warren.v1.WebTask
-	(*SharedFile)(nil),              // 10: warren.v1.SharedFile
-	(*AppliedUpdate)(nil),           // 11: warren.v1.AppliedUpdate
-	(*AccessLines)(nil),             // 12: warren.v1.AccessLines
-	(*AccessLine)(nil),              // 13: warren.v1.AccessLine
-	(*CertificateStates)(nil),       // 14: warren.v1.CertificateStates
-	(*RenewCertificate)(nil),        // 15: warren.v1.RenewCertificate
-	(*RenewedCertificate)(nil),      // 16: warren.v1.RenewedCertificate
-	(*WriteSharedFileRequest)(nil),  // 17: warren.v1.WriteSharedFileRequest
-	(*WriteSharedFileResponse)(nil), // 18: warren.v1.WriteSharedFileResponse
-	nil,                             // 19: warren.v1.AnsweredRequests.ServicesEntry
-	nil,                             // 20: warren.v1.WebTask.PortsEntry
-	(*RequestCounts)(nil),           // 21: warren.v1.RequestCounts
-	(*AcmeSettings)(nil),            // 22: warren.v1.AcmeSettings
-	(*Route)(nil),                   // 23: warren.v1.Route
-	(*ComparedRollout)(nil),         // 24: warren.v1.ComparedRollout
-	(*CertificateState)(nil),        // 25: warren.v1.CertificateState
+	(*AttendIngressResponse)(nil),   // 1: warren.v1.AttendIngressResponse
+	(*IngressHello)(nil),            // 2: warren.v1.IngressHello
+	(*IngressUpdate)(nil),           // 3: warren.v1.IngressUpdate
+	(*IngressSettings)(nil),         // 4: warren.v1.IngressSettings
+	(*WebService)(nil),              // 5: warren.v1.WebService
+	(*WebTaskGroup)(nil),            // 6: warren.v1.WebTaskGroup
+	(*WebTask)(nil),                 // 7: warren.v1.WebTask
+	(*SharedFile)(nil),              // 8: warren.v1.SharedFile
+	(*AppliedUpdate)(nil),           // 9: warren.v1.AppliedUpdate
+	(*AccessLines)(nil),             // 10: warren.v1.AccessLines
+	(*AccessLine)(nil),              // 11: warren.v1.AccessLine
+	(*CertificateStates)(nil),       // 12: warren.v1.CertificateStates
+	(*RenewCertificate)(nil),        // 13: warren.v1.RenewCertificate
+	(*RenewedCertificate)(nil),      // 14: warren.v1.RenewedCertificate
+	(*WriteSharedFileRequest)(nil),  // 15: warren.v1.WriteSharedFileRequest
+	(*WriteSharedFileResponse)(nil), // 16: warren.v1.WriteSharedFileResponse
+	nil,                             // 17: warren.v1.WebTask.PortsEntry
+	(*RequestCounts)(nil),           // 18: warren.v1.RequestCounts
+	(*AcmeSettings)(nil),            // 19: warren.v1.AcmeSettings
+	(*Route)(nil),                   // 20: warren.v1.Route
+	(*ComparedRollout)(nil),         // 21: warren.v1.ComparedRollout
+	(*CertificateState)(nil),        // 22: warren.v1.CertificateState
 }
 var file_warren_v1_ingress_proto_depIdxs = []int32{
-	4,  // 0: warren.v1.AttendIngressRequest.hello:type_name -> warren.v1.IngressHello
-	11, // 1: warren.v1.AttendIngressRequest.applied:type_name -> warren.v1.AppliedUpdate
-	12, // 2: warren.v1.AttendIngressRequest.access:type_name -> warren.v1.AccessLines
-	14, // 3: warren.v1.AttendIngressRequest.certificates:type_name -> warren.v1.CertificateStates
-	16, // 4: warren.v1.AttendIngressRequest.renewed:type_name -> warren.v1.RenewedCertificate
-	21, // 5: warren.v1.AttendIngressRequest.requests:type_name -> warren.v1.RequestCounts
-	1,  // 6: warren.v1.AttendIngressRequest.answered:type_name -> warren.v1.AnsweredRequests
-	19, // 7: warren.v1.AnsweredRequests.services:type_name -> warren.v1.AnsweredRequests.ServicesEntry
-	5,  // 8: warren.v1.AttendIngressResponse.update:type_name -> warren.v1.IngressUpdate
-	15, // 9: warren.v1.AttendIngressResponse.renew:type_name -> warren.v1.RenewCertificate
-	7,  // 10: warren.v1.IngressUpdate.services:type_name -> warren.v1.WebService
-	10, // 11: warren.v1.IngressUpdate.files:type_name -> warren.v1.SharedFile
-	6,  // 12: warren.v1.IngressUpdate.settings:type_name -> warren.v1.IngressSettings
-	22, // 13: warren.v1.IngressSettings.acme:type_name -> warren.v1.AcmeSettings
-	7,  // 14: warren.v1.IngressSettings.dashboard:type_name -> warren.v1.WebService
-	23, // 15: warren.v1.WebService.routes:type_name -> warren.v1.Route
-	8,  // 16: warren.v1.WebService.groups:type_name -> warren.v1.WebTaskGroup
-	24, // 17: warren.v1.WebService.compared:type_name -> warren.v1.ComparedRollout
-	9,  // 18: warren.v1.WebTaskGroup.tasks:type_name -> warren.v1.WebTask
-	20, // 19: warren.v1.WebTask.ports:type_name -> warren.v1.WebTask.PortsEntry
-	13, // 20: warren.v1.AccessLines.lines:type_name -> warren.v1.AccessLine
-	25, // 21: warren.v1.CertificateStates.certificates:type_name -> warren.v1.CertificateState
-	25, // 22: warren.v1.RenewedCertificate.certificate:type_name -> warren.v1.CertificateState
-	2,  // 23: warren.v1.AnsweredRequests.ServicesEntry.value:type_name -> warren.v1.AnsweredCount
-	0,  // 24: warren.v1.IngressService.AttendIngress:input_type -> warren.v1.AttendIngressRequest
-	17, // 25: warren.v1.IngressService.WriteSharedFile:input_type -> warren.v1.WriteSharedFileRequest
-	3,  // 26: warren.v1.IngressService.AttendIngress:output_type -> warren.v1.AttendIngressResponse
-	18, // 27: warren.v1.IngressService.WriteSharedFile:output_type -> warren.v1.WriteSharedFileResponse
-	26, // [26:28] is the sub-list for method output_type
-	24, // [24:26] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	2,  // 0: warren.v1.AttendIngressRequest.hello:type_name -> warren.v1.IngressHello
+	9,  // 1: warren.v1.AttendIngressRequest.applied:type_name -> warren.v1.AppliedUpdate
+	10, // 2: warren.v1.AttendIngressRequest.access:type_name -> warren.v1.AccessLines
+	12, // 3: warren.v1.AttendIngressRequest.certificates:type_name -> warren.v1.CertificateStates
+	14, // 4: warren.v1.AttendIngressRequest.renewed:type_name -> warren.v1.RenewedCertificate
+	18, // 5: warren.v1.AttendIngressRequest.requests:type_name -> warren.v1.RequestCounts
+	3,  // 6: warren.v1.AttendIngressResponse.update:type_name -> warren.v1.IngressUpdate
+	13, // 7: warren.v1.AttendIngressResponse.renew:type_name -> warren.v1.RenewCertificate
+	5,  // 8: warren.v1.IngressUpdate.services:type_name -> warren.v1.WebService
+	8,  // 9: warren.v1.IngressUpdate.files:type_name -> warren.v1.SharedFile
+	4,  // 10: warren.v1.IngressUpdate.settings:type_name -> warren.v1.IngressSettings
+	19, // 11: warren.v1.IngressSettings.acme:type_name -> warren.v1.AcmeSettings
+	5,  // 12: warren.v1.IngressSettings.dashboard:type_name -> warren.v1.WebService
+	20, // 13: warren.v1.WebService.routes:type_name -> warren.v1.Route
+	6,  // 14: warren.v1.WebService.groups:type_name -> warren.v1.WebTaskGroup
+	21, // 15: warren.v1.WebService.compared:type_name -> warren.v1.ComparedRollout
+	7,  // 16: warren.v1.WebTaskGroup.tasks:type_name -> warren.v1.WebTask
+	17, // 17: warren.v1.WebTask.ports:type_name -> warren.v1.WebTask.PortsEntry
+	11, // 18: warren.v1.AccessLines.lines:type_name -> warren.v1.AccessLine
+	22, // 19: warren.v1.CertificateStates.certificates:type_name -> warren.v1.CertificateState
+	22, // 20: warren.v1.RenewedCertificate.certificate:type_name -> warren.v1.CertificateState
+	0,  // 21: warren.v1.IngressService.AttendIngress:input_type -> warren.v1.AttendIngressRequest
+	15, // 22: warren.v1.IngressService.WriteSharedFile:input_type -> warren.v1.WriteSharedFileRequest
+	1,  // 23: warren.v1.IngressService.AttendIngress:output_type -> warren.v1.AttendIngressResponse
+	16, // 24: warren.v1.IngressService.WriteSharedFile:output_type -> warren.v1.WriteSharedFileResponse
+	23, // [23:25] is the sub-list for method output_type
+	21, // [21:23] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_ingress_proto_init() }
@@ -1533,9 +1392,8 @@ func file_warren_v1_ingress_proto_init() {
 		(*AttendIngressRequest_Certificates)(nil),
 		(*AttendIngressRequest_Renewed)(nil),
 		(*AttendIngressRequest_Requests)(nil),
-		(*AttendIngressRequest_Answered)(nil),
 	}
-	file_warren_v1_ingress_proto_msgTypes[3].OneofWrappers = []any{
+	file_warren_v1_ingress_proto_msgTypes[1].OneofWrappers = []any{
 		(*AttendIngressResponse_Update)(nil),
 		(*AttendIngressResponse_Renew)(nil),
 	}
@@ -1545,7 +1403,7 @@ func file_warren_v1_ingress_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_ingress_proto_rawDesc), len(file_warren_v1_ingress_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/ingress.proto.
  */
 export const file_warren_v1_ingress: GenFile = /*@__PURE__*/
-  fileDesc("Chd3YXJyZW4vdjEvaW5ncmVzcy5wcm90bxIJd2FycmVuLnYxIukCChRBdHRlbmRJbmdyZXNzUmVxdWVzdBIoCgVoZWxsbxgBIAEoCzIXLndhcnJlbi52MS5JbmdyZXNzSGVsbG9IABIrCgdhcHBsaWVkGAIgASgLMhgud2FycmVuLnYxLkFwcGxpZWRVcGRhdGVIABIoCgZhY2Nlc3MYAyABKAsyFi53YXJyZW4udjEuQWNjZXNzTGluZXNIABI0CgxjZXJ0aWZpY2F0ZXMYBCABKAsyHC53YXJyZW4udjEuQ2VydGlmaWNhdGVTdGF0ZXNIABIwCgdyZW5ld2VkGAUgASgLMh0ud2FycmVuLnYxLlJlbmV3ZWRDZXJ0aWZpY2F0ZUgAEiwKCHJlcXVlc3RzGAYgASgLMhgud2FycmVuLnYxLlJlcXVlc3RDb3VudHNIABIvCghhbnN3ZXJlZBgHIAEoCzIbLndhcnJlbi52MS5BbnN3ZXJlZFJlcXVlc3RzSABCCQoHbWVzc2FnZSKaAQoQQW5zd2VyZWRSZXF1ZXN0cxI7CghzZXJ2aWNlcxgBIAMoCzIpLndhcnJlbi52MS5BbnN3ZXJlZFJlcXVlc3RzLlNlcnZpY2VzRW50cnkaSQoNU2VydmljZXNFbnRyeRILCgNrZXkYASABKAkSJwoFdmFsdWUYAiABKAsyGC53YXJyZW4udjEuQW5zd2VyZWRDb3VudDoCOAEiMQoNQW5zd2VyZWRDb3VudBIQCghyZXF1ZXN0cxgBIAEoBBIOCgZlcnJvcnMYAiABKAQifAoVQXR0ZW5kSW5ncmVzc1Jlc3BvbnNlEioKBnVwZGF0ZRgBIAEoCzIYLndhcnJlbi52MS5JbmdyZXNzVXBkYXRlSAASLAoFcmVuZXcYAiABKAsyGy53YXJyZW4udjEuUmVuZXdDZXJ0aWZpY2F0ZUgAQgkKB21lc3NhZ2UiMQoMSW5ncmVzc0hlbGxvEg8KB3ZlcnNpb24YASABKAkSEAoIcmVwbGFjZWQYAiABKAgiggIKDUluZ3Jlc3NVcGRhdGUSDwoHdmVyc2lvbhgBIAEoBBIMCgRmdWxsGAIgASgIEgwKBG1vcmUYAyABKAgSJwoIc2VydmljZXMYBCADKAsyFS53YXJyZW4udjEuV2ViU2VydmljZRIYChByZW1vdmVkX3NlcnZpY2VzGAUgAygJEiQKBWZpbGVzGAYgAygLMhUud2FycmVuLnYxLlNoYXJlZEZpbGUSFQoNcmVtb3ZlZF9maWxlcxgHIAMoCRIsCghzZXR0aW5ncxgIIAEoCzIaLndhcnJlbi52MS5JbmdyZXNzU2V0dGluZ3MSFgoOd2FudHNfYW5zd2VyZWQYCSABKAgixQEKD0luZ3Jlc3NTZXR0aW5ncxIlCgRhY21lGAEgASgLMhcud2FycmVuLnYxLkFjbWVTZXR0aW5ncxIcChRtYW5hZ2VzX2NlcnRpZmljYXRlcxgCIAEoCBISCgpjbHVzdGVyX2lkGAMgASgJEhcKD3RydXN0ZWRfcHJveGllcxgEIAMoCRIWCg5rZXlfZ2VuZXJhdGlvbhgFIAEoBBIoCglkYXNoYm9hcmQYBiABKAsyFS53YXJyZW4udjEuV2ViU2VydmljZSLGAQoKV2ViU2VydmljZRISCgpzZXJ2aWNlX2lkGAEgASgJEhQKDHNlcnZpY2VfbmFtZRgCIAEoCRIgCgZyb3V0ZXMYAyADKAsyEC53YXJyZW4udjEuUm91dGUSJwoGZ3JvdXBzGAQgAygLMhcud2FycmVuLnYxLldlYlRhc2tHcm91cBIVCg1tYW5hZ2VyX3Jvb3RzGAUgAygMEiwKCGNvbXBhcmVkGAYgASgLMhoud2FycmVuLnYxLkNvbXBhcmVkUm9sbG91dCJBCgxXZWJUYXNrR3JvdXASDgoGd2VpZ2h0GAEgASgNEiEKBXRhc2tzGAIgAygLMhIud2FycmVuLnYxLldlYlRhc2si1AEKB1dlYlRhc2sSDwoHdGFza19pZBgBIAEoCRIPCgdhZGRyZXNzGAIgASgJEhQKDGRlZmF1bHRfcG9ydBgDIAEoDRIUCgxjbG9zZWRfcG9ydHMYBCADKA0SDQoFbG9jYWwYBSABKAgSLAoFcG9ydHMYBiADKAsyHS53YXJyZW4udjEuV2ViVGFzay5Qb3J0c0VudHJ5EhAKCHJldmlzaW9uGAcgASgEGiwKClBvcnRzRW50cnkSCwoDa2V5GAEgASgNEg0KBXZhbHVlGAIgASgNOgI4ASIwCgpTaGFyZWRGaWxlEgwKBG5hbWUYASABKAkSFAoHY29udGVudBgCIAEoDEIDgAEBIiAKDUFwcGxpZWRVcGRhdGUSDwoHdmVyc2lvbhgBIAEoBCIzCgtBY2Nlc3NMaW5lcxIkCgVsaW5lcxgBIAMoCzIVLndhcnJlbi52MS5BY2Nlc3NMaW5lIi4KCkFjY2Vzc0xpbmUSEgoKc2VydmljZV9pZBgBIAEoCRIMCgRsaW5lGAIgASgMIkYKEUNlcnRpZmljYXRlU3RhdGVzEjEKDGNlcnRpZmljYXRlcxgBIAMoCzIbLndhcnJlbi52MS5DZXJ0aWZpY2F0ZVN0YXRlIjwKEFJlbmV3Q2VydGlmaWNhdGUSCgoCaWQYASABKAQSDAoEaG9zdBgCIAEoCRIOCgZyZXZva2UYAyABKAgiYQoSUmVuZXdlZENlcnRpZmljYXRlEgoKAmlkGAEgASgEEjAKC2NlcnRpZmljYXRlGAIgASgLMhsud2FycmVuLnYxLkNlcnRpZmljYXRlU3RhdGUSDQoFZXJyb3IYAyABKAkiTAoWV3JpdGVTaGFyZWRGaWxlUmVxdWVzdBIMCgRuYW1lGAEgASgJEhQKB2NvbnRlbnQYAiABKAxCA4ABARIOCgZkZWxldGUYAyABKAgiGQoXV3JpdGVTaGFyZWRGaWxlUmVzcG9uc2Uy3AEKDkluZ3Jlc3NTZXJ2aWNlEmMKDUF0dGVuZEluZ3Jlc3MSHy53YXJyZW4udjEuQXR0ZW5kSW5ncmVzc1JlcXVlc3QaIC53YXJyZW4udjEuQXR0ZW5kSW5ncmVzc1Jlc3BvbnNlIgvKpRkHCgEDIAEoASgBMAESZQoPV3JpdGVTaGFyZWRGaWxlEiEud2FycmVuLnYxLldyaXRlU2hhcmVkRmlsZVJlcXVlc3QaIi53YXJyZW4udjEuV3JpdGVTaGFyZWRGaWxlUmVzcG9uc2UiC8qlGQcKAQMgASgBQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_warren_v1_access, file_warren_v1_comparison, file_warren_v1_route]);
+  fileDesc("Chd3YXJyZW4vdjEvaW5ncmVzcy5wcm90bxIJd2FycmVuLnYxIrgCChRBdHRlbmRJbmdyZXNzUmVxdWVzdBIoCgVoZWxsbxgBIAEoCzIXLndhcnJlbi52MS5JbmdyZXNzSGVsbG9IABIrCgdhcHBsaWVkGAIgASgLMhgud2FycmVuLnYxLkFwcGxpZWRVcGRhdGVIABIoCgZhY2Nlc3MYAyABKAsyFi53YXJyZW4udjEuQWNjZXNzTGluZXNIABI0CgxjZXJ0aWZpY2F0ZXMYBCABKAsyHC53YXJyZW4udjEuQ2VydGlmaWNhdGVTdGF0ZXNIABIwCgdyZW5ld2VkGAUgASgLMh0ud2FycmVuLnYxLlJlbmV3ZWRDZXJ0aWZpY2F0ZUgAEiwKCHJlcXVlc3RzGAYgASgLMhgud2FycmVuLnYxLlJlcXVlc3RDb3VudHNIAEIJCgdtZXNzYWdlInwKFUF0dGVuZEluZ3Jlc3NSZXNwb25zZRIqCgZ1cGRhdGUYASABKAsyGC53YXJyZW4udjEuSW5ncmVzc1VwZGF0ZUgAEiwKBXJlbmV3GAIgASgLMhsud2FycmVuLnYxLlJlbmV3Q2VydGlmaWNhdGVIAEIJCgdtZXNzYWdlIjEKDEluZ3Jlc3NIZWxsbxIPCgd2ZXJzaW9uGAEgASgJEhAKCHJlcGxhY2VkGAIgASgIIuoBCg1JbmdyZXNzVXBkYXRlEg8KB3ZlcnNpb24YASABKAQSDAoEZnVsbBgCIAEoCBIMCgRtb3JlGAMgASgIEicKCHNlcnZpY2VzGAQgAygLMhUud2FycmVuLnYxLldlYlNlcnZpY2USGAoQcmVtb3ZlZF9zZXJ2aWNlcxgFIAMoCRIkCgVmaWxlcxgGIAMoCzIVLndhcnJlbi52MS5TaGFyZWRGaWxlEhUKDXJlbW92ZWRfZmlsZXMYByADKAkSLAoIc2V0dGluZ3MYCCABKAsyGi53YXJyZW4udjEuSW5ncmVzc1NldHRpbmdzIsUBCg9JbmdyZXNzU2V0dGluZ3MSJQoEYWNtZRgBIAEoCzIXLndhcnJlbi52MS5BY21lU2V0dGluZ3MSHAoUbWFuYWdlc19jZXJ0aWZpY2F0ZXMYAiABKAgSEgoKY2x1c3Rlcl9pZBgDIAEoCRIXCg90cnVzdGVkX3Byb3hpZXMYBCADKAkSFgoOa2V5X2dlbmVyYXRpb24YBSABKAQSKAoJZGFzaGJvYXJkGAYgASgLMhUud2FycmVuLnYxLldlYlNlcnZpY2UixgEKCldlYlNlcnZpY2USEgoKc2VydmljZV9pZBgBIAEoCRIUCgxzZXJ2aWNlX25hbWUYAiABKAkSIAoGcm91dGVzGAMgAygLMhAud2FycmVuLnYxLlJvdXRlEicKBmdyb3VwcxgEIAMoCzIXLndhcnJlbi52MS5XZWJUYXNrR3JvdXASFQoNbWFuYWdlcl9yb290cxgFIAMoDBIsCghjb21wYXJlZBgGIAEoCzIaLndhcnJlbi52MS5Db21wYXJlZFJvbGxvdXQiQQoMV2ViVGFza0dyb3VwEg4KBndlaWdodBgBIAEoDRIhCgV0YXNrcxgCIAMoCzISLndhcnJlbi52MS5XZWJUYXNrItQBCgdXZWJUYXNrEg8KB3Rhc2tfaWQYASABKAkSDwoHYWRkcmVzcxgCIAEoCRIUCgxkZWZhdWx0X3BvcnQYAyABKA0SFAoMY2xvc2VkX3BvcnRzGAQgAygNEg0KBWxvY2FsGAUgASgIEiwKBXBvcnRzGAYgAygLMh0ud2FycmVuLnYxLldlYlRhc2suUG9ydHNFbnRyeRIQCghyZXZpc2lvbhgHIAEoBBosCgpQb3J0c0VudHJ5EgsKA2tleRgBIAEoDRINCgV2YWx1ZRgCIAEoDToCOAEiMAoKU2hhcmVkRmlsZRIMCgRuYW1lGAEgASgJEhQKB2NvbnRlbnQYAiABKAxCA4ABASIgCg1BcHBsaWVkVXBkYXRlEg8KB3ZlcnNpb24YASABKAQiMwoLQWNjZXNzTGluZXMSJAoFbGluZXMYASADKAsyFS53YXJyZW4udjEuQWNjZXNzTGluZSIuCgpBY2Nlc3NMaW5lEhIKCnNlcnZpY2VfaWQYASABKAkSDAoEbGluZRgCIAEoDCJGChFDZXJ0aWZpY2F0ZVN0YXRlcxIxCgxjZXJ0aWZpY2F0ZXMYASADKAsyGy53YXJyZW4udjEuQ2VydGlmaWNhdGVTdGF0ZSI8ChBSZW5ld0NlcnRpZmljYXRlEgoKAmlkGAEgASgEEgwKBGhvc3QYAiABKAkSDgoGcmV2b2tlGAMgASgIImEKElJlbmV3ZWRDZXJ0aWZpY2F0ZRIKCgJpZBgBIAEoBBIwCgtjZXJ0aWZpY2F0ZRgCIAEoCzIbLndhcnJlbi52MS5DZXJ0aWZpY2F0ZVN0YXRlEg0KBWVycm9yGAMgASgJIkwKFldyaXRlU2hhcmVkRmlsZVJlcXVlc3QSDAoEbmFtZRgBIAEoCRIUCgdjb250ZW50GAIgASgMQgOAAQESDgoGZGVsZXRlGAMgASgIIhkKF1dyaXRlU2hhcmVkRmlsZVJlc3BvbnNlMtwBCg5JbmdyZXNzU2VydmljZRJjCg1BdHRlbmRJbmdyZXNzEh8ud2FycmVuLnYxLkF0dGVuZEluZ3Jlc3NSZXF1ZXN0GiAud2FycmVuLnYxLkF0dGVuZEluZ3Jlc3NSZXNwb25zZSILyqUZBwoBAyABKAEoATABEmUKD1dyaXRlU2hhcmVkRmlsZRIhLndhcnJlbi52MS5Xcml0ZVNoYXJlZEZpbGVSZXF1ZXN0GiIud2FycmVuLnYxLldyaXRlU2hhcmVkRmlsZVJlc3BvbnNlIgvKpRkHCgEDIAEoAUIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_warren_v1_access, file_warren_v1_comparison, file_warren_v1_route]);
 
 /**
  * @generated from message warren.v1.AttendIngressRequest
@@ -68,14 +68,6 @@ export type AttendIngressRequest = Message<"warren.v1.AttendIngressRequest"> & {
      */
     value: RequestCounts;
     case: "requests";
-  } | {
-    /**
-     * Sent at most once a second, and only after IngressUpdate.wants_answered.
-     *
-     * @generated from field: warren.v1.AnsweredRequests answered = 7;
-     */
-    value: AnsweredRequests;
-    case: "answered";
   } | { case: undefined; value?: undefined };
 };
 
@@ -85,51 +77,6 @@ export type AttendIngressRequest = Message<"warren.v1.AttendIngressRequest"> & {
  */
 export const AttendIngressRequestSchema: GenMessage<AttendIngressRequest> = /*@__PURE__*/
   messageDesc(file_warren_v1_ingress, 0);
-
-/**
- * The web requests that have ended since the last such message.
- *
- * @generated from message warren.v1.AnsweredRequests
- */
-export type AnsweredRequests = Message<"warren.v1.AnsweredRequests"> & {
-  /**
-   * By the id of the service.
-   *
-   * @generated from field: map<string, warren.v1.AnsweredCount> services = 1;
-   */
-  services: { [key: string]: AnsweredCount };
-};
-
-/**
- * Describes the message warren.v1.AnsweredRequests.
- * Use `create(AnsweredRequestsSchema)` to create a new message.
- */
-export const AnsweredRequestsSchema: GenMessage<AnsweredRequests> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 1);
-
-/**
- * @generated from message warren.v1.AnsweredCount
- */
-export type AnsweredCount = Message<"warren.v1.AnsweredCount"> & {
-  /**
-   * @generated from field: uint64 requests = 1;
-   */
-  requests: bigint;
-
-  /**
-   * The requests that were answered with a status of 500 or more.
-   *
-   * @generated from field: uint64 errors = 2;
-   */
-  errors: bigint;
-};
-
-/**
- * Describes the message warren.v1.AnsweredCount.
- * Use `create(AnsweredCountSchema)` to create a new message.
- */
-export const AnsweredCountSchema: GenMessage<AnsweredCount> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 2);
 
 /**
  * @generated from message warren.v1.AttendIngressResponse
@@ -161,7 +108,7 @@ export type AttendIngressResponse = Message<"warren.v1.AttendIngressResponse"> &
  * Use `create(AttendIngressResponseSchema)` to create a new message.
  */
 export const AttendIngressResponseSchema: GenMessage<AttendIngressResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 3);
+  messageDesc(file_warren_v1_ingress, 1);
 
 /**
  * @generated from message warren.v1.IngressHello
@@ -186,7 +133,7 @@ export type IngressHello = Message<"warren.v1.IngressHello"> & {
  * Use `create(IngressHelloSchema)` to create a new message.
  */
 export const IngressHelloSchema: GenMessage<IngressHello> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 4);
+  messageDesc(file_warren_v1_ingress, 2);
 
 /**
  * What has changed since the last update.
@@ -244,13 +191,6 @@ export type IngressUpdate = Message<"warren.v1.IngressUpdate"> & {
    * @generated from field: warren.v1.IngressSettings settings = 8;
    */
   settings?: IngressSettings | undefined;
-
-  /**
-   * The agent accepts AnsweredRequests. Set in full updates.
-   *
-   * @generated from field: bool wants_answered = 9;
-   */
-  wantsAnswered: boolean;
 };
 
 /**
@@ -258,7 +198,7 @@ export type IngressUpdate = Message<"warren.v1.IngressUpdate"> & {
  * Use `create(IngressUpdateSchema)` to create a new message.
  */
 export const IngressUpdateSchema: GenMessage<IngressUpdate> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 5);
+  messageDesc(file_warren_v1_ingress, 3);
 
 /**
  * @generated from message warren.v1.IngressSettings
@@ -308,7 +248,7 @@ export type IngressSettings = Message<"warren.v1.IngressSettings"> & {
  * Use `create(IngressSettingsSchema)` to create a new message.
  */
 export const IngressSettingsSchema: GenMessage<IngressSettings> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 6);
+  messageDesc(file_warren_v1_ingress, 4);
 
 /**
  * A service with routes, and the tasks that receive its requests.
@@ -360,7 +300,7 @@ export type WebService = Message<"warren.v1.WebService"> & {
  * Use `create(WebServiceSchema)` to create a new message.
  */
 export const WebServiceSchema: GenMessage<WebService> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 7);
+  messageDesc(file_warren_v1_ingress, 5);
 
 /**
  * @generated from message warren.v1.WebTaskGroup
@@ -382,7 +322,7 @@ export type WebTaskGroup = Message<"warren.v1.WebTaskGroup"> & {
  * Use `create(WebTaskGroupSchema)` to create a new message.
  */
 export const WebTaskGroupSchema: GenMessage<WebTaskGroup> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 8);
+  messageDesc(file_warren_v1_ingress, 6);
 
 /**
  * A task that receives requests.
@@ -445,7 +385,7 @@ export type WebTask = Message<"warren.v1.WebTask"> & {
  * Use `create(WebTaskSchema)` to create a new message.
  */
 export const WebTaskSchema: GenMessage<WebTask> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 9);
+  messageDesc(file_warren_v1_ingress, 7);
 
 /**
  * A file that the ingress nodes of a cluster share: a certificate with its key, the account at a CA,
@@ -472,7 +412,7 @@ export type SharedFile = Message<"warren.v1.SharedFile"> & {
  * Use `create(SharedFileSchema)` to create a new message.
  */
 export const SharedFileSchema: GenMessage<SharedFile> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 10);
+  messageDesc(file_warren_v1_ingress, 8);
 
 /**
  * @generated from message warren.v1.AppliedUpdate
@@ -489,7 +429,7 @@ export type AppliedUpdate = Message<"warren.v1.AppliedUpdate"> & {
  * Use `create(AppliedUpdateSchema)` to create a new message.
  */
 export const AppliedUpdateSchema: GenMessage<AppliedUpdate> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 11);
+  messageDesc(file_warren_v1_ingress, 9);
 
 /**
  * Lines of access logs, in the order of the requests' ends.
@@ -508,7 +448,7 @@ export type AccessLines = Message<"warren.v1.AccessLines"> & {
  * Use `create(AccessLinesSchema)` to create a new message.
  */
 export const AccessLinesSchema: GenMessage<AccessLines> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 12);
+  messageDesc(file_warren_v1_ingress, 10);
 
 /**
  * @generated from message warren.v1.AccessLine
@@ -532,7 +472,7 @@ export type AccessLine = Message<"warren.v1.AccessLine"> & {
  * Use `create(AccessLineSchema)` to create a new message.
  */
 export const AccessLineSchema: GenMessage<AccessLine> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 13);
+  messageDesc(file_warren_v1_ingress, 11);
 
 /**
  * @generated from message warren.v1.CertificateStates
@@ -549,7 +489,7 @@ export type CertificateStates = Message<"warren.v1.CertificateStates"> & {
  * Use `create(CertificateStatesSchema)` to create a new message.
  */
 export const CertificateStatesSchema: GenMessage<CertificateStates> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 14);
+  messageDesc(file_warren_v1_ingress, 12);
 
 /**
  * @generated from message warren.v1.RenewCertificate
@@ -578,7 +518,7 @@ export type RenewCertificate = Message<"warren.v1.RenewCertificate"> & {
  * Use `create(RenewCertificateSchema)` to create a new message.
  */
 export const RenewCertificateSchema: GenMessage<RenewCertificate> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 15);
+  messageDesc(file_warren_v1_ingress, 13);
 
 /**
  * @generated from message warren.v1.RenewedCertificate
@@ -607,7 +547,7 @@ export type RenewedCertificate = Message<"warren.v1.RenewedCertificate"> & {
  * Use `create(RenewedCertificateSchema)` to create a new message.
  */
 export const RenewedCertificateSchema: GenMessage<RenewedCertificate> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 16);
+  messageDesc(file_warren_v1_ingress, 14);
 
 /**
  * @generated from message warren.v1.WriteSharedFileRequest
@@ -636,7 +576,7 @@ export type WriteSharedFileRequest = Message<"warren.v1.WriteSharedFileRequest">
  * Use `create(WriteSharedFileRequestSchema)` to create a new message.
  */
 export const WriteSharedFileRequestSchema: GenMessage<WriteSharedFileRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 17);
+  messageDesc(file_warren_v1_ingress, 15);
 
 /**
  * @generated from message warren.v1.WriteSharedFileResponse
@@ -649,7 +589,7 @@ export type WriteSharedFileResponse = Message<"warren.v1.WriteSharedFileResponse
  * Use `create(WriteSharedFileResponseSchema)` to create a new message.
  */
 export const WriteSharedFileResponseSchema: GenMessage<WriteSharedFileResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_ingress, 18);
+  messageDesc(file_warren_v1_ingress, 16);
 
 /**
  * Connects warren-ingress to the agent on the same machine. The agent answers these calls only on a
