@@ -352,7 +352,10 @@ type VolumeCopy struct {
 	// The version in which a task was last placed on this copy, or a restore has filled it, if another
 	// command has changed the record since. Otherwise 0: this is the version of the record. The newest
 	// copy is the one that new services use.
-	UsedAt        uint64 `protobuf:"varint,12,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
+	UsedAt uint64 `protobuf:"varint,12,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
+	// A restore has replaced this copy while its node was down. No task uses it again, but users can
+	// back it up until they delete it.
+	Superseded    bool `protobuf:"varint,13,opt,name=superseded,proto3" json:"superseded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -469,6 +472,13 @@ func (x *VolumeCopy) GetUsedAt() uint64 {
 		return x.UsedAt
 	}
 	return 0
+}
+
+func (x *VolumeCopy) GetSuperseded() bool {
+	if x != nil {
+		return x.Superseded
+	}
+	return false
 }
 
 // Reserves the copy of a volume for a command. The command removes the hold at its end. If the
@@ -1587,7 +1597,7 @@ type RestoreVolumeStart struct {
 	// The node (name or id) that receives the files. Default: the node that has a copy, or any node.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	// Replace the files of a volume that is not empty. If the only copy is on a node that is down, another
-	// node receives the files, and the old copy becomes an unknown volume with another name.
+	// node receives the files, and the old copy is kept: see VolumeCopy.superseded.
 	Replace bool `protobuf:"varint,3,opt,name=replace,proto3" json:"replace,omitempty"`
 	// Stop the tasks that use the volume until it is restored.
 	Stop bool `protobuf:"varint,4,opt,name=stop,proto3" json:"stop,omitempty"`
@@ -2124,7 +2134,7 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x81\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa1\x03\n" +
 	"\n" +
 	"VolumeCopy\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x1b\n" +
@@ -2141,7 +2151,10 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	" \x01(\bR\n" +
 	"beganEmpty\x12/\n" +
 	"\aunknown\x18\v \x01(\v2\x15.warren.v1.VolumeSpecR\aunknown\x12\x17\n" +
-	"\aused_at\x18\f \x01(\x04R\x06usedAt\"V\n" +
+	"\aused_at\x18\f \x01(\x04R\x06usedAt\x12\x1e\n" +
+	"\n" +
+	"superseded\x18\r \x01(\bR\n" +
+	"superseded\"V\n" +
 	"\n" +
 	"VolumeHold\x128\n" +
 	"\toperation\x18\x01 \x01(\x0e2\x1a.warren.v1.VolumeOperationR\toperation\x12\x0e\n" +
