@@ -82,6 +82,73 @@ func (NodeAvailability) EnumDescriptor() ([]byte, []int) {
 	return file_warren_v1_node_proto_rawDescGZIP(), []int{0}
 }
 
+type NodeFaultKind int32
+
+const (
+	NodeFaultKind_NODE_FAULT_KIND_UNSPECIFIED NodeFaultKind = 0
+	// containerd does not answer.
+	NodeFaultKind_NODE_FAULT_KIND_RUNTIME NodeFaultKind = 1
+	// Other nodes cannot reach the node over the overlay.
+	NodeFaultKind_NODE_FAULT_KIND_OVERLAY NodeFaultKind = 2
+	// A file system is full, or almost full.
+	NodeFaultKind_NODE_FAULT_KIND_DISK NodeFaultKind = 3
+	// A file system has no or few free inodes.
+	NodeFaultKind_NODE_FAULT_KIND_INODES NodeFaultKind = 4
+	// A file system is read-only.
+	NodeFaultKind_NODE_FAULT_KIND_READ_ONLY NodeFaultKind = 5
+	// The node's clock differs from the clocks of the other machines.
+	NodeFaultKind_NODE_FAULT_KIND_CLOCK NodeFaultKind = 6
+)
+
+// Enum value maps for NodeFaultKind.
+var (
+	NodeFaultKind_name = map[int32]string{
+		0: "NODE_FAULT_KIND_UNSPECIFIED",
+		1: "NODE_FAULT_KIND_RUNTIME",
+		2: "NODE_FAULT_KIND_OVERLAY",
+		3: "NODE_FAULT_KIND_DISK",
+		4: "NODE_FAULT_KIND_INODES",
+		5: "NODE_FAULT_KIND_READ_ONLY",
+		6: "NODE_FAULT_KIND_CLOCK",
+	}
+	NodeFaultKind_value = map[string]int32{
+		"NODE_FAULT_KIND_UNSPECIFIED": 0,
+		"NODE_FAULT_KIND_RUNTIME":     1,
+		"NODE_FAULT_KIND_OVERLAY":     2,
+		"NODE_FAULT_KIND_DISK":        3,
+		"NODE_FAULT_KIND_INODES":      4,
+		"NODE_FAULT_KIND_READ_ONLY":   5,
+		"NODE_FAULT_KIND_CLOCK":       6,
+	}
+)
+
+func (x NodeFaultKind) Enum() *NodeFaultKind {
+	p := new(NodeFaultKind)
+	*p = x
+	return p
+}
+
+func (x NodeFaultKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (NodeFaultKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_warren_v1_node_proto_enumTypes[1].Descriptor()
+}
+
+func (NodeFaultKind) Type() protoreflect.EnumType {
+	return &file_warren_v1_node_proto_enumTypes[1]
+}
+
+func (x NodeFaultKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use NodeFaultKind.Descriptor instead.
+func (NodeFaultKind) EnumDescriptor() ([]byte, []int) {
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{1}
+}
+
 type NodeState int32
 
 const (
@@ -125,11 +192,11 @@ func (x NodeState) String() string {
 }
 
 func (NodeState) Descriptor() protoreflect.EnumDescriptor {
-	return file_warren_v1_node_proto_enumTypes[1].Descriptor()
+	return file_warren_v1_node_proto_enumTypes[2].Descriptor()
 }
 
 func (NodeState) Type() protoreflect.EnumType {
-	return &file_warren_v1_node_proto_enumTypes[1]
+	return &file_warren_v1_node_proto_enumTypes[2]
 }
 
 func (x NodeState) Number() protoreflect.EnumNumber {
@@ -138,7 +205,7 @@ func (x NodeState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeState.Descriptor instead.
 func (NodeState) EnumDescriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{1}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{2}
 }
 
 // Something that not every version of the agent supports.
@@ -224,11 +291,11 @@ func (x AgentFeature) String() string {
 }
 
 func (AgentFeature) Descriptor() protoreflect.EnumDescriptor {
-	return file_warren_v1_node_proto_enumTypes[2].Descriptor()
+	return file_warren_v1_node_proto_enumTypes[3].Descriptor()
 }
 
 func (AgentFeature) Type() protoreflect.EnumType {
-	return &file_warren_v1_node_proto_enumTypes[2]
+	return &file_warren_v1_node_proto_enumTypes[3]
 }
 
 func (x AgentFeature) Number() protoreflect.EnumNumber {
@@ -237,7 +304,7 @@ func (x AgentFeature) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AgentFeature.Descriptor instead.
 func (AgentFeature) EnumDescriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{2}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{3}
 }
 
 type IngressMark int32
@@ -276,11 +343,11 @@ func (x IngressMark) String() string {
 }
 
 func (IngressMark) Descriptor() protoreflect.EnumDescriptor {
-	return file_warren_v1_node_proto_enumTypes[3].Descriptor()
+	return file_warren_v1_node_proto_enumTypes[4].Descriptor()
 }
 
 func (IngressMark) Type() protoreflect.EnumType {
-	return &file_warren_v1_node_proto_enumTypes[3]
+	return &file_warren_v1_node_proto_enumTypes[4]
 }
 
 func (x IngressMark) Number() protoreflect.EnumNumber {
@@ -289,7 +356,7 @@ func (x IngressMark) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use IngressMark.Descriptor instead.
 func (IngressMark) EnumDescriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{3}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{4}
 }
 
 // A machine with an agent that has joined the cluster. The managers create it when the agent first
@@ -525,7 +592,10 @@ type NodeStatus struct {
 	// The machine still answered the nodes that watch it when the node became unknown. So perhaps only
 	// the connection to its agent is bad, and the node is down later if the cluster has no fixed
 	// node_grace. Only for nodes that are unknown or down.
-	Answering     bool `protobuf:"varint,12,opt,name=answering,proto3" json:"answering,omitempty"`
+	Answering bool `protobuf:"varint,12,opt,name=answering,proto3" json:"answering,omitempty"`
+	// What does not work on the machine, although its agent is connected. A node with a fault is the
+	// scheduler's last choice. While the node is not ready, these are its last known faults.
+	Faults        []*NodeFault `protobuf:"bytes,13,rep,name=faults,proto3" json:"faults,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -644,6 +714,211 @@ func (x *NodeStatus) GetAnswering() bool {
 	return false
 }
 
+func (x *NodeStatus) GetFaults() []*NodeFault {
+	if x != nil {
+		return x.Faults
+	}
+	return nil
+}
+
+// Something that does not work on a node whose agent is connected.
+type NodeFault struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Kind  NodeFaultKind          `protobuf:"varint,1,opt,name=kind,proto3,enum=warren.v1.NodeFaultKind" json:"kind,omitempty"`
+	// When the managers noticed the fault.
+	Since *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
+	// For the faults of a file system: its mount point, as in NodeFacts.file_systems.
+	MountPoint string `protobuf:"bytes,3,opt,name=mount_point,json=mountPoint,proto3" json:"mount_point,omitempty"`
+	// For NODE_FAULT_KIND_CLOCK: how far the node's clock is ahead. Negative if it is behind.
+	ClockOffset *durationpb.Duration `protobuf:"bytes,4,opt,name=clock_offset,json=clockOffset,proto3" json:"clock_offset,omitempty"`
+	// For NODE_FAULT_KIND_OVERLAY: the hostnames of the nodes that get no answer from this node.
+	Reporters []string `protobuf:"bytes,5,rep,name=reporters,proto3" json:"reporters,omitempty"`
+	// For NODE_FAULT_KIND_OVERLAY: at least two nodes with a working overlay confirm the fault. Other
+	// nodes send connections to the node's tasks only if their service has no other task.
+	Confirmed bool `protobuf:"varint,6,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	// For NODE_FAULT_KIND_OVERLAY: the node gets no answer from other nodes either. It sends
+	// connections to its own tasks, for each service that has one there.
+	Isolated      bool `protobuf:"varint,7,opt,name=isolated,proto3" json:"isolated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeFault) Reset() {
+	*x = NodeFault{}
+	mi := &file_warren_v1_node_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeFault) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeFault) ProtoMessage() {}
+
+func (x *NodeFault) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_node_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeFault.ProtoReflect.Descriptor instead.
+func (*NodeFault) Descriptor() ([]byte, []int) {
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *NodeFault) GetKind() NodeFaultKind {
+	if x != nil {
+		return x.Kind
+	}
+	return NodeFaultKind_NODE_FAULT_KIND_UNSPECIFIED
+}
+
+func (x *NodeFault) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *NodeFault) GetMountPoint() string {
+	if x != nil {
+		return x.MountPoint
+	}
+	return ""
+}
+
+func (x *NodeFault) GetClockOffset() *durationpb.Duration {
+	if x != nil {
+		return x.ClockOffset
+	}
+	return nil
+}
+
+func (x *NodeFault) GetReporters() []string {
+	if x != nil {
+		return x.Reporters
+	}
+	return nil
+}
+
+func (x *NodeFault) GetConfirmed() bool {
+	if x != nil {
+		return x.Confirmed
+	}
+	return false
+}
+
+func (x *NodeFault) GetIsolated() bool {
+	if x != nil {
+		return x.Isolated
+	}
+	return false
+}
+
+// A file system to which the agent or containerd writes.
+type NodeFileSystem struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	MountPoint string                 `protobuf:"bytes,1,opt,name=mount_point,json=mountPoint,proto3" json:"mount_point,omitempty"`
+	// The folders of the agent and of containerd on this file system, such as /var/lib/warren/agent.
+	Folders    []string `protobuf:"bytes,2,rep,name=folders,proto3" json:"folders,omitempty"`
+	TotalBytes uint64   `protobuf:"varint,3,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	// The free space, without the part that is reserved for root.
+	FreeBytes uint64 `protobuf:"varint,4,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	// 0 if the file system has no fixed number of inodes.
+	TotalInodes uint64 `protobuf:"varint,5,opt,name=total_inodes,json=totalInodes,proto3" json:"total_inodes,omitempty"`
+	FreeInodes  uint64 `protobuf:"varint,6,opt,name=free_inodes,json=freeInodes,proto3" json:"free_inodes,omitempty"`
+	// The agent cannot write to it, for example because the kernel has found errors.
+	ReadOnly      bool `protobuf:"varint,7,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeFileSystem) Reset() {
+	*x = NodeFileSystem{}
+	mi := &file_warren_v1_node_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeFileSystem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeFileSystem) ProtoMessage() {}
+
+func (x *NodeFileSystem) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_node_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeFileSystem.ProtoReflect.Descriptor instead.
+func (*NodeFileSystem) Descriptor() ([]byte, []int) {
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *NodeFileSystem) GetMountPoint() string {
+	if x != nil {
+		return x.MountPoint
+	}
+	return ""
+}
+
+func (x *NodeFileSystem) GetFolders() []string {
+	if x != nil {
+		return x.Folders
+	}
+	return nil
+}
+
+func (x *NodeFileSystem) GetTotalBytes() uint64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *NodeFileSystem) GetFreeBytes() uint64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
+func (x *NodeFileSystem) GetTotalInodes() uint64 {
+	if x != nil {
+		return x.TotalInodes
+	}
+	return 0
+}
+
+func (x *NodeFileSystem) GetFreeInodes() uint64 {
+	if x != nil {
+		return x.FreeInodes
+	}
+	return 0
+}
+
+func (x *NodeFileSystem) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
 // The secrets that a node has received since it joined, also for tasks that do not exist any more.
 type ReceivedSecrets struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -657,7 +932,7 @@ type ReceivedSecrets struct {
 
 func (x *ReceivedSecrets) Reset() {
 	*x = ReceivedSecrets{}
-	mi := &file_warren_v1_node_proto_msgTypes[3]
+	mi := &file_warren_v1_node_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -669,7 +944,7 @@ func (x *ReceivedSecrets) String() string {
 func (*ReceivedSecrets) ProtoMessage() {}
 
 func (x *ReceivedSecrets) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[3]
+	mi := &file_warren_v1_node_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -682,7 +957,7 @@ func (x *ReceivedSecrets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceivedSecrets.ProtoReflect.Descriptor instead.
 func (*ReceivedSecrets) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{3}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReceivedSecrets) GetSecrets() []*ReceivedSecret {
@@ -711,7 +986,7 @@ type ReceivedSecret struct {
 
 func (x *ReceivedSecret) Reset() {
 	*x = ReceivedSecret{}
-	mi := &file_warren_v1_node_proto_msgTypes[4]
+	mi := &file_warren_v1_node_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -723,7 +998,7 @@ func (x *ReceivedSecret) String() string {
 func (*ReceivedSecret) ProtoMessage() {}
 
 func (x *ReceivedSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[4]
+	mi := &file_warren_v1_node_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -736,7 +1011,7 @@ func (x *ReceivedSecret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceivedSecret.ProtoReflect.Descriptor instead.
 func (*ReceivedSecret) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{4}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReceivedSecret) GetId() string {
@@ -768,7 +1043,7 @@ type NodeCopy struct {
 
 func (x *NodeCopy) Reset() {
 	*x = NodeCopy{}
-	mi := &file_warren_v1_node_proto_msgTypes[5]
+	mi := &file_warren_v1_node_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -780,7 +1055,7 @@ func (x *NodeCopy) String() string {
 func (*NodeCopy) ProtoMessage() {}
 
 func (x *NodeCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[5]
+	mi := &file_warren_v1_node_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -793,7 +1068,7 @@ func (x *NodeCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCopy.ProtoReflect.Descriptor instead.
 func (*NodeCopy) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NodeCopy) GetAddr() string {
@@ -829,7 +1104,7 @@ type NodeRemoved struct {
 
 func (x *NodeRemoved) Reset() {
 	*x = NodeRemoved{}
-	mi := &file_warren_v1_node_proto_msgTypes[6]
+	mi := &file_warren_v1_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -841,7 +1116,7 @@ func (x *NodeRemoved) String() string {
 func (*NodeRemoved) ProtoMessage() {}
 
 func (x *NodeRemoved) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[6]
+	mi := &file_warren_v1_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -854,7 +1129,7 @@ func (x *NodeRemoved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRemoved.ProtoReflect.Descriptor instead.
 func (*NodeRemoved) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *NodeRemoved) GetClusterId() string {
@@ -911,13 +1186,17 @@ type NodeFacts struct {
 	// The overdue certificates of routes, if this node manages the certificates: the first 100, ordered
 	// by host, without retry_at.
 	OverdueCertificates []*CertificateState `protobuf:"bytes,19,rep,name=overdue_certificates,json=overdueCertificates,proto3" json:"overdue_certificates,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// All file systems to which the agent or containerd writes. Empty from agents of earlier versions.
+	FileSystems []*NodeFileSystem `protobuf:"bytes,20,rep,name=file_systems,json=fileSystems,proto3" json:"file_systems,omitempty"`
+	// Why containerd does not answer, as text. Empty if it answers, or has failed only for a moment.
+	RuntimeError  string `protobuf:"bytes,21,opt,name=runtime_error,json=runtimeError,proto3" json:"runtime_error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeFacts) Reset() {
 	*x = NodeFacts{}
-	mi := &file_warren_v1_node_proto_msgTypes[7]
+	mi := &file_warren_v1_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +1208,7 @@ func (x *NodeFacts) String() string {
 func (*NodeFacts) ProtoMessage() {}
 
 func (x *NodeFacts) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[7]
+	mi := &file_warren_v1_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +1221,7 @@ func (x *NodeFacts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeFacts.ProtoReflect.Descriptor instead.
 func (*NodeFacts) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *NodeFacts) GetHostname() string {
@@ -1078,6 +1357,20 @@ func (x *NodeFacts) GetOverdueCertificates() []*CertificateState {
 	return nil
 }
 
+func (x *NodeFacts) GetFileSystems() []*NodeFileSystem {
+	if x != nil {
+		return x.FileSystems
+	}
+	return nil
+}
+
+func (x *NodeFacts) GetRuntimeError() string {
+	if x != nil {
+		return x.RuntimeError
+	}
+	return ""
+}
+
 // An amount of processor time, memory, processes and devices.
 type Resources struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1102,7 +1395,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_warren_v1_node_proto_msgTypes[8]
+	mi := &file_warren_v1_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1114,7 +1407,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[8]
+	mi := &file_warren_v1_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1127,7 +1420,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Resources) GetNanoCpus() int64 {
@@ -1180,7 +1473,7 @@ type MarkIngressNodesRequest struct {
 
 func (x *MarkIngressNodesRequest) Reset() {
 	*x = MarkIngressNodesRequest{}
-	mi := &file_warren_v1_node_proto_msgTypes[9]
+	mi := &file_warren_v1_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1192,7 +1485,7 @@ func (x *MarkIngressNodesRequest) String() string {
 func (*MarkIngressNodesRequest) ProtoMessage() {}
 
 func (x *MarkIngressNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[9]
+	mi := &file_warren_v1_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1205,7 +1498,7 @@ func (x *MarkIngressNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkIngressNodesRequest.ProtoReflect.Descriptor instead.
 func (*MarkIngressNodesRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *MarkIngressNodesRequest) GetRefs() []string {
@@ -1239,7 +1532,7 @@ type MarkIngressNodesResponse struct {
 
 func (x *MarkIngressNodesResponse) Reset() {
 	*x = MarkIngressNodesResponse{}
-	mi := &file_warren_v1_node_proto_msgTypes[10]
+	mi := &file_warren_v1_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1251,7 +1544,7 @@ func (x *MarkIngressNodesResponse) String() string {
 func (*MarkIngressNodesResponse) ProtoMessage() {}
 
 func (x *MarkIngressNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[10]
+	mi := &file_warren_v1_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1264,7 +1557,7 @@ func (x *MarkIngressNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkIngressNodesResponse.ProtoReflect.Descriptor instead.
 func (*MarkIngressNodesResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *MarkIngressNodesResponse) GetNodes() []*Node {
@@ -1286,7 +1579,7 @@ type RevokeNodesRequest struct {
 
 func (x *RevokeNodesRequest) Reset() {
 	*x = RevokeNodesRequest{}
-	mi := &file_warren_v1_node_proto_msgTypes[11]
+	mi := &file_warren_v1_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1298,7 +1591,7 @@ func (x *RevokeNodesRequest) String() string {
 func (*RevokeNodesRequest) ProtoMessage() {}
 
 func (x *RevokeNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[11]
+	mi := &file_warren_v1_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1311,7 +1604,7 @@ func (x *RevokeNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeNodesRequest.ProtoReflect.Descriptor instead.
 func (*RevokeNodesRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RevokeNodesRequest) GetRefs() []string {
@@ -1361,7 +1654,7 @@ type RevokeNodesResponse struct {
 
 func (x *RevokeNodesResponse) Reset() {
 	*x = RevokeNodesResponse{}
-	mi := &file_warren_v1_node_proto_msgTypes[12]
+	mi := &file_warren_v1_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1373,7 +1666,7 @@ func (x *RevokeNodesResponse) String() string {
 func (*RevokeNodesResponse) ProtoMessage() {}
 
 func (x *RevokeNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[12]
+	mi := &file_warren_v1_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1386,7 +1679,7 @@ func (x *RevokeNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeNodesResponse.ProtoReflect.Descriptor instead.
 func (*RevokeNodesResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RevokeNodesResponse) GetNodes() []*Node {
@@ -1478,7 +1771,7 @@ type ExposedSecret struct {
 
 func (x *ExposedSecret) Reset() {
 	*x = ExposedSecret{}
-	mi := &file_warren_v1_node_proto_msgTypes[13]
+	mi := &file_warren_v1_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1490,7 +1783,7 @@ func (x *ExposedSecret) String() string {
 func (*ExposedSecret) ProtoMessage() {}
 
 func (x *ExposedSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[13]
+	mi := &file_warren_v1_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1503,7 +1796,7 @@ func (x *ExposedSecret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposedSecret.ProtoReflect.Descriptor instead.
 func (*ExposedSecret) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExposedSecret) GetKind() SecretKind {
@@ -1560,7 +1853,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_warren_v1_node_proto_msgTypes[14]
+	mi := &file_warren_v1_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1572,7 +1865,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[14]
+	mi := &file_warren_v1_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1585,7 +1878,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListNodesRequest) GetPageSize() uint32 {
@@ -1613,7 +1906,7 @@ type ListNodesResponse struct {
 
 func (x *ListNodesResponse) Reset() {
 	*x = ListNodesResponse{}
-	mi := &file_warren_v1_node_proto_msgTypes[15]
+	mi := &file_warren_v1_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1625,7 +1918,7 @@ func (x *ListNodesResponse) String() string {
 func (*ListNodesResponse) ProtoMessage() {}
 
 func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[15]
+	mi := &file_warren_v1_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1638,7 +1931,7 @@ func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListNodesResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListNodesResponse) GetNodes() []*NodeEntry {
@@ -1675,7 +1968,7 @@ type NodeEntry struct {
 
 func (x *NodeEntry) Reset() {
 	*x = NodeEntry{}
-	mi := &file_warren_v1_node_proto_msgTypes[16]
+	mi := &file_warren_v1_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1687,7 +1980,7 @@ func (x *NodeEntry) String() string {
 func (*NodeEntry) ProtoMessage() {}
 
 func (x *NodeEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[16]
+	mi := &file_warren_v1_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1700,7 +1993,7 @@ func (x *NodeEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEntry.ProtoReflect.Descriptor instead.
 func (*NodeEntry) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *NodeEntry) GetNode() *Node {
@@ -1755,7 +2048,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_warren_v1_node_proto_msgTypes[17]
+	mi := &file_warren_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1767,7 +2060,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[17]
+	mi := &file_warren_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1780,7 +2073,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetNodeRequest) GetRef() string {
@@ -1799,7 +2092,7 @@ type GetNodeResponse struct {
 
 func (x *GetNodeResponse) Reset() {
 	*x = GetNodeResponse{}
-	mi := &file_warren_v1_node_proto_msgTypes[18]
+	mi := &file_warren_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1811,7 +2104,7 @@ func (x *GetNodeResponse) String() string {
 func (*GetNodeResponse) ProtoMessage() {}
 
 func (x *GetNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[18]
+	mi := &file_warren_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1824,7 +2117,7 @@ func (x *GetNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeResponse.ProtoReflect.Descriptor instead.
 func (*GetNodeResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetNodeResponse) GetEntry() *NodeEntry {
@@ -1843,7 +2136,7 @@ type GetNodePeersRequest struct {
 
 func (x *GetNodePeersRequest) Reset() {
 	*x = GetNodePeersRequest{}
-	mi := &file_warren_v1_node_proto_msgTypes[19]
+	mi := &file_warren_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1855,7 +2148,7 @@ func (x *GetNodePeersRequest) String() string {
 func (*GetNodePeersRequest) ProtoMessage() {}
 
 func (x *GetNodePeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[19]
+	mi := &file_warren_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1868,7 +2161,7 @@ func (x *GetNodePeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodePeersRequest.ProtoReflect.Descriptor instead.
 func (*GetNodePeersRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetNodePeersRequest) GetRef() string {
@@ -1887,7 +2180,7 @@ type GetNodePeersResponse struct {
 
 func (x *GetNodePeersResponse) Reset() {
 	*x = GetNodePeersResponse{}
-	mi := &file_warren_v1_node_proto_msgTypes[20]
+	mi := &file_warren_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1899,7 +2192,7 @@ func (x *GetNodePeersResponse) String() string {
 func (*GetNodePeersResponse) ProtoMessage() {}
 
 func (x *GetNodePeersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[20]
+	mi := &file_warren_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1912,7 +2205,7 @@ func (x *GetNodePeersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodePeersResponse.ProtoReflect.Descriptor instead.
 func (*GetNodePeersResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetNodePeersResponse) GetPeers() []*OverlayPeer {
@@ -1938,7 +2231,7 @@ type UpdateNodeRequest struct {
 
 func (x *UpdateNodeRequest) Reset() {
 	*x = UpdateNodeRequest{}
-	mi := &file_warren_v1_node_proto_msgTypes[21]
+	mi := &file_warren_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1950,7 +2243,7 @@ func (x *UpdateNodeRequest) String() string {
 func (*UpdateNodeRequest) ProtoMessage() {}
 
 func (x *UpdateNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[21]
+	mi := &file_warren_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1963,7 +2256,7 @@ func (x *UpdateNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNodeRequest.ProtoReflect.Descriptor instead.
 func (*UpdateNodeRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *UpdateNodeRequest) GetRef() string {
@@ -2005,7 +2298,7 @@ type UpdateNodeResponse struct {
 
 func (x *UpdateNodeResponse) Reset() {
 	*x = UpdateNodeResponse{}
-	mi := &file_warren_v1_node_proto_msgTypes[22]
+	mi := &file_warren_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2017,7 +2310,7 @@ func (x *UpdateNodeResponse) String() string {
 func (*UpdateNodeResponse) ProtoMessage() {}
 
 func (x *UpdateNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[22]
+	mi := &file_warren_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2030,7 +2323,7 @@ func (x *UpdateNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNodeResponse.ProtoReflect.Descriptor instead.
 func (*UpdateNodeResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *UpdateNodeResponse) GetNode() *Node {
@@ -2058,7 +2351,7 @@ type DeleteNodeRequest struct {
 
 func (x *DeleteNodeRequest) Reset() {
 	*x = DeleteNodeRequest{}
-	mi := &file_warren_v1_node_proto_msgTypes[23]
+	mi := &file_warren_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2070,7 +2363,7 @@ func (x *DeleteNodeRequest) String() string {
 func (*DeleteNodeRequest) ProtoMessage() {}
 
 func (x *DeleteNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[23]
+	mi := &file_warren_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2083,7 +2376,7 @@ func (x *DeleteNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNodeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteNodeRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DeleteNodeRequest) GetRef() string {
@@ -2111,7 +2404,7 @@ type DeleteNodeResponse struct {
 
 func (x *DeleteNodeResponse) Reset() {
 	*x = DeleteNodeResponse{}
-	mi := &file_warren_v1_node_proto_msgTypes[24]
+	mi := &file_warren_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2123,7 +2416,7 @@ func (x *DeleteNodeResponse) String() string {
 func (*DeleteNodeResponse) ProtoMessage() {}
 
 func (x *DeleteNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_node_proto_msgTypes[24]
+	mi := &file_warren_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2136,7 +2429,7 @@ func (x *DeleteNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNodeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteNodeResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_warren_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DeleteNodeResponse) GetNode() *Node {
@@ -2178,7 +2471,7 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"ipv6_range\x18\x06 \x01(\tB\a\xbaH\x04r\x02\x18+R\tipv6Range\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf1\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9f\x04\n" +
 	"\n" +
 	"NodeStatus\x12*\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x14.warren.v1.NodeStateR\x05state\x120\n" +
@@ -2193,7 +2486,29 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\astopped\x18\n" +
 	" \x01(\bR\astopped\x12 \n" +
 	"\vunreachable\x18\v \x01(\bR\vunreachable\x12\x1c\n" +
-	"\tanswering\x18\f \x01(\bR\tanswering\"s\n" +
+	"\tanswering\x18\f \x01(\bR\tanswering\x12,\n" +
+	"\x06faults\x18\r \x03(\v2\x14.warren.v1.NodeFaultR\x06faults\"\xa2\x02\n" +
+	"\tNodeFault\x12,\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x18.warren.v1.NodeFaultKindR\x04kind\x120\n" +
+	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1f\n" +
+	"\vmount_point\x18\x03 \x01(\tR\n" +
+	"mountPoint\x12<\n" +
+	"\fclock_offset\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\vclockOffset\x12\x1c\n" +
+	"\treporters\x18\x05 \x03(\tR\treporters\x12\x1c\n" +
+	"\tconfirmed\x18\x06 \x01(\bR\tconfirmed\x12\x1a\n" +
+	"\bisolated\x18\a \x01(\bR\bisolated\"\x80\x02\n" +
+	"\x0eNodeFileSystem\x12)\n" +
+	"\vmount_point\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\x80 R\n" +
+	"mountPoint\x12\"\n" +
+	"\afolders\x18\x02 \x03(\tB\b\xbaH\x05\x92\x01\x02\x10\x10R\afolders\x12\x1f\n" +
+	"\vtotal_bytes\x18\x03 \x01(\x04R\n" +
+	"totalBytes\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x04 \x01(\x04R\tfreeBytes\x12!\n" +
+	"\ftotal_inodes\x18\x05 \x01(\x04R\vtotalInodes\x12\x1f\n" +
+	"\vfree_inodes\x18\x06 \x01(\x04R\n" +
+	"freeInodes\x12\x1b\n" +
+	"\tread_only\x18\a \x01(\bR\breadOnly\"s\n" +
 	"\x0fReceivedSecrets\x123\n" +
 	"\asecrets\x18\x01 \x03(\v2\x19.warren.v1.ReceivedSecretR\asecrets\x12\x1e\n" +
 	"\bweb_keys\x18\x02 \x01(\x04H\x00R\awebKeys\x88\x01\x01B\v\n" +
@@ -2208,7 +2523,7 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\vNodeRemoved\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
-	"\anode_id\x18\x02 \x01(\tR\x06nodeId\"\xce\x06\n" +
+	"\anode_id\x18\x02 \x01(\tR\x06nodeId\"\xc5\a\n" +
 	"\tNodeFacts\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x02 \x01(\tR\x02os\x12\x12\n" +
@@ -2231,7 +2546,9 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"machine_id\x18\x11 \x01(\tB\a\xbaH\x04r\x02\x18@R\tmachineId\x120\n" +
 	"\x0fingress_version\x18\x12 \x01(\tB\a\xbaH\x04r\x02\x18@R\x0eingressVersion\x12X\n" +
-	"\x14overdue_certificates\x18\x13 \x03(\v2\x1b.warren.v1.CertificateStateB\b\xbaH\x05\x92\x01\x02\x10dR\x13overdueCertificates\x1a?\n" +
+	"\x14overdue_certificates\x18\x13 \x03(\v2\x1b.warren.v1.CertificateStateB\b\xbaH\x05\x92\x01\x02\x10dR\x13overdueCertificates\x12F\n" +
+	"\ffile_systems\x18\x14 \x03(\v2\x19.warren.v1.NodeFileSystemB\b\xbaH\x05\x92\x01\x02\x10\x10R\vfileSystems\x12-\n" +
+	"\rruntime_error\x18\x15 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\fruntimeError\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xae\x03\n" +
@@ -2319,7 +2636,15 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\x1dNODE_AVAILABILITY_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18NODE_AVAILABILITY_ACTIVE\x10\x01\x12\x1b\n" +
 	"\x17NODE_AVAILABILITY_PAUSE\x10\x02\x12\x1b\n" +
-	"\x17NODE_AVAILABILITY_DRAIN\x10\x03*\x87\x01\n" +
+	"\x17NODE_AVAILABILITY_DRAIN\x10\x03*\xda\x01\n" +
+	"\rNodeFaultKind\x12\x1f\n" +
+	"\x1bNODE_FAULT_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17NODE_FAULT_KIND_RUNTIME\x10\x01\x12\x1b\n" +
+	"\x17NODE_FAULT_KIND_OVERLAY\x10\x02\x12\x18\n" +
+	"\x14NODE_FAULT_KIND_DISK\x10\x03\x12\x1a\n" +
+	"\x16NODE_FAULT_KIND_INODES\x10\x04\x12\x1d\n" +
+	"\x19NODE_FAULT_KIND_READ_ONLY\x10\x05\x12\x19\n" +
+	"\x15NODE_FAULT_KIND_CLOCK\x10\x06*\x87\x01\n" +
 	"\tNodeState\x12\x1a\n" +
 	"\x16NODE_STATE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10NODE_STATE_READY\x10\x01\x12\x16\n" +
@@ -2376,107 +2701,115 @@ func file_warren_v1_node_proto_rawDescGZIP() []byte {
 	return file_warren_v1_node_proto_rawDescData
 }
 
-var file_warren_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_warren_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_warren_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_warren_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_warren_v1_node_proto_goTypes = []any{
 	(NodeAvailability)(0),            // 0: warren.v1.NodeAvailability
-	(NodeState)(0),                   // 1: warren.v1.NodeState
-	(AgentFeature)(0),                // 2: warren.v1.AgentFeature
-	(IngressMark)(0),                 // 3: warren.v1.IngressMark
-	(*Node)(nil),                     // 4: warren.v1.Node
-	(*NodeSpec)(nil),                 // 5: warren.v1.NodeSpec
-	(*NodeStatus)(nil),               // 6: warren.v1.NodeStatus
-	(*ReceivedSecrets)(nil),          // 7: warren.v1.ReceivedSecrets
-	(*ReceivedSecret)(nil),           // 8: warren.v1.ReceivedSecret
-	(*NodeCopy)(nil),                 // 9: warren.v1.NodeCopy
-	(*NodeRemoved)(nil),              // 10: warren.v1.NodeRemoved
-	(*NodeFacts)(nil),                // 11: warren.v1.NodeFacts
-	(*Resources)(nil),                // 12: warren.v1.Resources
-	(*MarkIngressNodesRequest)(nil),  // 13: warren.v1.MarkIngressNodesRequest
-	(*MarkIngressNodesResponse)(nil), // 14: warren.v1.MarkIngressNodesResponse
-	(*RevokeNodesRequest)(nil),       // 15: warren.v1.RevokeNodesRequest
-	(*RevokeNodesResponse)(nil),      // 16: warren.v1.RevokeNodesResponse
-	(*ExposedSecret)(nil),            // 17: warren.v1.ExposedSecret
-	(*ListNodesRequest)(nil),         // 18: warren.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),        // 19: warren.v1.ListNodesResponse
-	(*NodeEntry)(nil),                // 20: warren.v1.NodeEntry
-	(*GetNodeRequest)(nil),           // 21: warren.v1.GetNodeRequest
-	(*GetNodeResponse)(nil),          // 22: warren.v1.GetNodeResponse
-	(*GetNodePeersRequest)(nil),      // 23: warren.v1.GetNodePeersRequest
-	(*GetNodePeersResponse)(nil),     // 24: warren.v1.GetNodePeersResponse
-	(*UpdateNodeRequest)(nil),        // 25: warren.v1.UpdateNodeRequest
-	(*UpdateNodeResponse)(nil),       // 26: warren.v1.UpdateNodeResponse
-	(*DeleteNodeRequest)(nil),        // 27: warren.v1.DeleteNodeRequest
-	(*DeleteNodeResponse)(nil),       // 28: warren.v1.DeleteNodeResponse
-	nil,                              // 29: warren.v1.NodeSpec.LabelsEntry
-	nil,                              // 30: warren.v1.NodeFacts.EngineLabelsEntry
-	nil,                              // 31: warren.v1.Resources.DevicesEntry
-	(*Meta)(nil),                     // 32: warren.v1.Meta
-	(*NodeNetwork)(nil),              // 33: warren.v1.NodeNetwork
-	(*timestamppb.Timestamp)(nil),    // 34: google.protobuf.Timestamp
-	(*OverlayStatus)(nil),            // 35: warren.v1.OverlayStatus
-	(*CertificateState)(nil),         // 36: warren.v1.CertificateState
-	(SecretKind)(0),                  // 37: warren.v1.SecretKind
-	(*Condition)(nil),                // 38: warren.v1.Condition
-	(*OverlayPeer)(nil),              // 39: warren.v1.OverlayPeer
-	(*durationpb.Duration)(nil),      // 40: google.protobuf.Duration
+	(NodeFaultKind)(0),               // 1: warren.v1.NodeFaultKind
+	(NodeState)(0),                   // 2: warren.v1.NodeState
+	(AgentFeature)(0),                // 3: warren.v1.AgentFeature
+	(IngressMark)(0),                 // 4: warren.v1.IngressMark
+	(*Node)(nil),                     // 5: warren.v1.Node
+	(*NodeSpec)(nil),                 // 6: warren.v1.NodeSpec
+	(*NodeStatus)(nil),               // 7: warren.v1.NodeStatus
+	(*NodeFault)(nil),                // 8: warren.v1.NodeFault
+	(*NodeFileSystem)(nil),           // 9: warren.v1.NodeFileSystem
+	(*ReceivedSecrets)(nil),          // 10: warren.v1.ReceivedSecrets
+	(*ReceivedSecret)(nil),           // 11: warren.v1.ReceivedSecret
+	(*NodeCopy)(nil),                 // 12: warren.v1.NodeCopy
+	(*NodeRemoved)(nil),              // 13: warren.v1.NodeRemoved
+	(*NodeFacts)(nil),                // 14: warren.v1.NodeFacts
+	(*Resources)(nil),                // 15: warren.v1.Resources
+	(*MarkIngressNodesRequest)(nil),  // 16: warren.v1.MarkIngressNodesRequest
+	(*MarkIngressNodesResponse)(nil), // 17: warren.v1.MarkIngressNodesResponse
+	(*RevokeNodesRequest)(nil),       // 18: warren.v1.RevokeNodesRequest
+	(*RevokeNodesResponse)(nil),      // 19: warren.v1.RevokeNodesResponse
+	(*ExposedSecret)(nil),            // 20: warren.v1.ExposedSecret
+	(*ListNodesRequest)(nil),         // 21: warren.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),        // 22: warren.v1.ListNodesResponse
+	(*NodeEntry)(nil),                // 23: warren.v1.NodeEntry
+	(*GetNodeRequest)(nil),           // 24: warren.v1.GetNodeRequest
+	(*GetNodeResponse)(nil),          // 25: warren.v1.GetNodeResponse
+	(*GetNodePeersRequest)(nil),      // 26: warren.v1.GetNodePeersRequest
+	(*GetNodePeersResponse)(nil),     // 27: warren.v1.GetNodePeersResponse
+	(*UpdateNodeRequest)(nil),        // 28: warren.v1.UpdateNodeRequest
+	(*UpdateNodeResponse)(nil),       // 29: warren.v1.UpdateNodeResponse
+	(*DeleteNodeRequest)(nil),        // 30: warren.v1.DeleteNodeRequest
+	(*DeleteNodeResponse)(nil),       // 31: warren.v1.DeleteNodeResponse
+	nil,                              // 32: warren.v1.NodeSpec.LabelsEntry
+	nil,                              // 33: warren.v1.NodeFacts.EngineLabelsEntry
+	nil,                              // 34: warren.v1.Resources.DevicesEntry
+	(*Meta)(nil),                     // 35: warren.v1.Meta
+	(*NodeNetwork)(nil),              // 36: warren.v1.NodeNetwork
+	(*timestamppb.Timestamp)(nil),    // 37: google.protobuf.Timestamp
+	(*OverlayStatus)(nil),            // 38: warren.v1.OverlayStatus
+	(*durationpb.Duration)(nil),      // 39: google.protobuf.Duration
+	(*CertificateState)(nil),         // 40: warren.v1.CertificateState
+	(SecretKind)(0),                  // 41: warren.v1.SecretKind
+	(*Condition)(nil),                // 42: warren.v1.Condition
+	(*OverlayPeer)(nil),              // 43: warren.v1.OverlayPeer
 }
 var file_warren_v1_node_proto_depIdxs = []int32{
-	32, // 0: warren.v1.Node.meta:type_name -> warren.v1.Meta
-	5,  // 1: warren.v1.Node.spec:type_name -> warren.v1.NodeSpec
-	6,  // 2: warren.v1.Node.status:type_name -> warren.v1.NodeStatus
-	11, // 3: warren.v1.Node.facts:type_name -> warren.v1.NodeFacts
-	33, // 4: warren.v1.Node.network:type_name -> warren.v1.NodeNetwork
-	29, // 5: warren.v1.NodeSpec.labels:type_name -> warren.v1.NodeSpec.LabelsEntry
+	35, // 0: warren.v1.Node.meta:type_name -> warren.v1.Meta
+	6,  // 1: warren.v1.Node.spec:type_name -> warren.v1.NodeSpec
+	7,  // 2: warren.v1.Node.status:type_name -> warren.v1.NodeStatus
+	14, // 3: warren.v1.Node.facts:type_name -> warren.v1.NodeFacts
+	36, // 4: warren.v1.Node.network:type_name -> warren.v1.NodeNetwork
+	32, // 5: warren.v1.NodeSpec.labels:type_name -> warren.v1.NodeSpec.LabelsEntry
 	0,  // 6: warren.v1.NodeSpec.availability:type_name -> warren.v1.NodeAvailability
-	34, // 7: warren.v1.NodeSpec.drain_deadline:type_name -> google.protobuf.Timestamp
-	1,  // 8: warren.v1.NodeStatus.state:type_name -> warren.v1.NodeState
-	34, // 9: warren.v1.NodeStatus.since:type_name -> google.protobuf.Timestamp
-	34, // 10: warren.v1.NodeStatus.certificate_expires_at:type_name -> google.protobuf.Timestamp
-	35, // 11: warren.v1.NodeStatus.overlay:type_name -> warren.v1.OverlayStatus
-	9,  // 12: warren.v1.NodeStatus.copy:type_name -> warren.v1.NodeCopy
-	7,  // 13: warren.v1.NodeStatus.received:type_name -> warren.v1.ReceivedSecrets
-	8,  // 14: warren.v1.ReceivedSecrets.secrets:type_name -> warren.v1.ReceivedSecret
-	34, // 15: warren.v1.NodeCopy.at:type_name -> google.protobuf.Timestamp
-	12, // 16: warren.v1.NodeFacts.resources:type_name -> warren.v1.Resources
-	30, // 17: warren.v1.NodeFacts.engine_labels:type_name -> warren.v1.NodeFacts.EngineLabelsEntry
-	2,  // 18: warren.v1.NodeFacts.features:type_name -> warren.v1.AgentFeature
-	36, // 19: warren.v1.NodeFacts.overdue_certificates:type_name -> warren.v1.CertificateState
-	31, // 20: warren.v1.Resources.devices:type_name -> warren.v1.Resources.DevicesEntry
-	4,  // 21: warren.v1.MarkIngressNodesResponse.nodes:type_name -> warren.v1.Node
-	4,  // 22: warren.v1.RevokeNodesResponse.nodes:type_name -> warren.v1.Node
-	17, // 23: warren.v1.RevokeNodesResponse.secrets:type_name -> warren.v1.ExposedSecret
-	37, // 24: warren.v1.ExposedSecret.kind:type_name -> warren.v1.SecretKind
-	20, // 25: warren.v1.ListNodesResponse.nodes:type_name -> warren.v1.NodeEntry
-	4,  // 26: warren.v1.NodeEntry.node:type_name -> warren.v1.Node
-	12, // 27: warren.v1.NodeEntry.reserved:type_name -> warren.v1.Resources
-	3,  // 28: warren.v1.NodeEntry.ingress:type_name -> warren.v1.IngressMark
-	38, // 29: warren.v1.NodeEntry.condition:type_name -> warren.v1.Condition
-	20, // 30: warren.v1.GetNodeResponse.entry:type_name -> warren.v1.NodeEntry
-	39, // 31: warren.v1.GetNodePeersResponse.peers:type_name -> warren.v1.OverlayPeer
-	5,  // 32: warren.v1.UpdateNodeRequest.spec:type_name -> warren.v1.NodeSpec
-	40, // 33: warren.v1.UpdateNodeRequest.drain_within:type_name -> google.protobuf.Duration
-	4,  // 34: warren.v1.UpdateNodeResponse.node:type_name -> warren.v1.Node
-	4,  // 35: warren.v1.DeleteNodeResponse.node:type_name -> warren.v1.Node
-	18, // 36: warren.v1.NodeService.ListNodes:input_type -> warren.v1.ListNodesRequest
-	21, // 37: warren.v1.NodeService.GetNode:input_type -> warren.v1.GetNodeRequest
-	23, // 38: warren.v1.NodeService.GetNodePeers:input_type -> warren.v1.GetNodePeersRequest
-	25, // 39: warren.v1.NodeService.UpdateNode:input_type -> warren.v1.UpdateNodeRequest
-	13, // 40: warren.v1.NodeService.MarkIngressNodes:input_type -> warren.v1.MarkIngressNodesRequest
-	15, // 41: warren.v1.NodeService.RevokeNodes:input_type -> warren.v1.RevokeNodesRequest
-	27, // 42: warren.v1.NodeService.DeleteNode:input_type -> warren.v1.DeleteNodeRequest
-	19, // 43: warren.v1.NodeService.ListNodes:output_type -> warren.v1.ListNodesResponse
-	22, // 44: warren.v1.NodeService.GetNode:output_type -> warren.v1.GetNodeResponse
-	24, // 45: warren.v1.NodeService.GetNodePeers:output_type -> warren.v1.GetNodePeersResponse
-	26, // 46: warren.v1.NodeService.UpdateNode:output_type -> warren.v1.UpdateNodeResponse
-	14, // 47: warren.v1.NodeService.MarkIngressNodes:output_type -> warren.v1.MarkIngressNodesResponse
-	16, // 48: warren.v1.NodeService.RevokeNodes:output_type -> warren.v1.RevokeNodesResponse
-	28, // 49: warren.v1.NodeService.DeleteNode:output_type -> warren.v1.DeleteNodeResponse
-	43, // [43:50] is the sub-list for method output_type
-	36, // [36:43] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	37, // 7: warren.v1.NodeSpec.drain_deadline:type_name -> google.protobuf.Timestamp
+	2,  // 8: warren.v1.NodeStatus.state:type_name -> warren.v1.NodeState
+	37, // 9: warren.v1.NodeStatus.since:type_name -> google.protobuf.Timestamp
+	37, // 10: warren.v1.NodeStatus.certificate_expires_at:type_name -> google.protobuf.Timestamp
+	38, // 11: warren.v1.NodeStatus.overlay:type_name -> warren.v1.OverlayStatus
+	12, // 12: warren.v1.NodeStatus.copy:type_name -> warren.v1.NodeCopy
+	10, // 13: warren.v1.NodeStatus.received:type_name -> warren.v1.ReceivedSecrets
+	8,  // 14: warren.v1.NodeStatus.faults:type_name -> warren.v1.NodeFault
+	1,  // 15: warren.v1.NodeFault.kind:type_name -> warren.v1.NodeFaultKind
+	37, // 16: warren.v1.NodeFault.since:type_name -> google.protobuf.Timestamp
+	39, // 17: warren.v1.NodeFault.clock_offset:type_name -> google.protobuf.Duration
+	11, // 18: warren.v1.ReceivedSecrets.secrets:type_name -> warren.v1.ReceivedSecret
+	37, // 19: warren.v1.NodeCopy.at:type_name -> google.protobuf.Timestamp
+	15, // 20: warren.v1.NodeFacts.resources:type_name -> warren.v1.Resources
+	33, // 21: warren.v1.NodeFacts.engine_labels:type_name -> warren.v1.NodeFacts.EngineLabelsEntry
+	3,  // 22: warren.v1.NodeFacts.features:type_name -> warren.v1.AgentFeature
+	40, // 23: warren.v1.NodeFacts.overdue_certificates:type_name -> warren.v1.CertificateState
+	9,  // 24: warren.v1.NodeFacts.file_systems:type_name -> warren.v1.NodeFileSystem
+	34, // 25: warren.v1.Resources.devices:type_name -> warren.v1.Resources.DevicesEntry
+	5,  // 26: warren.v1.MarkIngressNodesResponse.nodes:type_name -> warren.v1.Node
+	5,  // 27: warren.v1.RevokeNodesResponse.nodes:type_name -> warren.v1.Node
+	20, // 28: warren.v1.RevokeNodesResponse.secrets:type_name -> warren.v1.ExposedSecret
+	41, // 29: warren.v1.ExposedSecret.kind:type_name -> warren.v1.SecretKind
+	23, // 30: warren.v1.ListNodesResponse.nodes:type_name -> warren.v1.NodeEntry
+	5,  // 31: warren.v1.NodeEntry.node:type_name -> warren.v1.Node
+	15, // 32: warren.v1.NodeEntry.reserved:type_name -> warren.v1.Resources
+	4,  // 33: warren.v1.NodeEntry.ingress:type_name -> warren.v1.IngressMark
+	42, // 34: warren.v1.NodeEntry.condition:type_name -> warren.v1.Condition
+	23, // 35: warren.v1.GetNodeResponse.entry:type_name -> warren.v1.NodeEntry
+	43, // 36: warren.v1.GetNodePeersResponse.peers:type_name -> warren.v1.OverlayPeer
+	6,  // 37: warren.v1.UpdateNodeRequest.spec:type_name -> warren.v1.NodeSpec
+	39, // 38: warren.v1.UpdateNodeRequest.drain_within:type_name -> google.protobuf.Duration
+	5,  // 39: warren.v1.UpdateNodeResponse.node:type_name -> warren.v1.Node
+	5,  // 40: warren.v1.DeleteNodeResponse.node:type_name -> warren.v1.Node
+	21, // 41: warren.v1.NodeService.ListNodes:input_type -> warren.v1.ListNodesRequest
+	24, // 42: warren.v1.NodeService.GetNode:input_type -> warren.v1.GetNodeRequest
+	26, // 43: warren.v1.NodeService.GetNodePeers:input_type -> warren.v1.GetNodePeersRequest
+	28, // 44: warren.v1.NodeService.UpdateNode:input_type -> warren.v1.UpdateNodeRequest
+	16, // 45: warren.v1.NodeService.MarkIngressNodes:input_type -> warren.v1.MarkIngressNodesRequest
+	18, // 46: warren.v1.NodeService.RevokeNodes:input_type -> warren.v1.RevokeNodesRequest
+	30, // 47: warren.v1.NodeService.DeleteNode:input_type -> warren.v1.DeleteNodeRequest
+	22, // 48: warren.v1.NodeService.ListNodes:output_type -> warren.v1.ListNodesResponse
+	25, // 49: warren.v1.NodeService.GetNode:output_type -> warren.v1.GetNodeResponse
+	27, // 50: warren.v1.NodeService.GetNodePeers:output_type -> warren.v1.GetNodePeersResponse
+	29, // 51: warren.v1.NodeService.UpdateNode:output_type -> warren.v1.UpdateNodeResponse
+	17, // 52: warren.v1.NodeService.MarkIngressNodes:output_type -> warren.v1.MarkIngressNodesResponse
+	19, // 53: warren.v1.NodeService.RevokeNodes:output_type -> warren.v1.RevokeNodesResponse
+	31, // 54: warren.v1.NodeService.DeleteNode:output_type -> warren.v1.DeleteNodeResponse
+	48, // [48:55] is the sub-list for method output_type
+	41, // [41:48] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_node_proto_init() }
@@ -2490,14 +2823,14 @@ func file_warren_v1_node_proto_init() {
 	file_warren_v1_network_proto_init()
 	file_warren_v1_route_proto_init()
 	file_warren_v1_secret_proto_init()
-	file_warren_v1_node_proto_msgTypes[3].OneofWrappers = []any{}
+	file_warren_v1_node_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_node_proto_rawDesc), len(file_warren_v1_node_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   28,
+			NumEnums:      5,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -123,6 +123,9 @@ const (
 	ReasonCode_REASON_CODE_ROLLOUT_REQUESTS_FAILED ReasonCode = 41
 	// A step of pre_start, or a command of post_start or pre_stop, has failed. The field `hook` has details.
 	ReasonCode_REASON_CODE_HOOK_FAILED ReasonCode = 42
+	// The task was replaced before its start, because containerd on its node does not answer. The field
+	// `node` has details.
+	ReasonCode_REASON_CODE_RUNTIME_DOWN ReasonCode = 43
 )
 
 // Enum value maps for ReasonCode.
@@ -171,6 +174,7 @@ var (
 		40: "REASON_CODE_ROLLOUT_UNAVAILABLE",
 		41: "REASON_CODE_ROLLOUT_REQUESTS_FAILED",
 		42: "REASON_CODE_HOOK_FAILED",
+		43: "REASON_CODE_RUNTIME_DOWN",
 	}
 	ReasonCode_value = map[string]int32{
 		"REASON_CODE_UNSPECIFIED":               0,
@@ -216,6 +220,7 @@ var (
 		"REASON_CODE_ROLLOUT_UNAVAILABLE":       40,
 		"REASON_CODE_ROLLOUT_REQUESTS_FAILED":   41,
 		"REASON_CODE_HOOK_FAILED":               42,
+		"REASON_CODE_RUNTIME_DOWN":              43,
 	}
 )
 
@@ -1794,7 +1799,7 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\tR\x02ca\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x16\n" +
-	"\x06secret\x18\x04 \x01(\tR\x06secret*\xca\v\n" +
+	"\x06secret\x18\x04 \x01(\tR\x06secret*\xe8\v\n" +
 	"\n" +
 	"ReasonCode\x12\x1b\n" +
 	"\x17REASON_CODE_UNSPECIFIED\x10\x00\x12\x1c\n" +
@@ -1840,7 +1845,8 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"%REASON_CODE_ROLLOUT_DEPENDENCY_FAILED\x10'\x12#\n" +
 	"\x1fREASON_CODE_ROLLOUT_UNAVAILABLE\x10(\x12'\n" +
 	"#REASON_CODE_ROLLOUT_REQUESTS_FAILED\x10)\x12\x1b\n" +
-	"\x17REASON_CODE_HOOK_FAILED\x10**\xa1\x03\n" +
+	"\x17REASON_CODE_HOOK_FAILED\x10*\x12\x1c\n" +
+	"\x18REASON_CODE_RUNTIME_DOWN\x10+*\xa1\x03\n" +
 	"\n" +
 	"NodeFilter\x12\x1b\n" +
 	"\x17NODE_FILTER_UNSPECIFIED\x10\x00\x12\x16\n" +

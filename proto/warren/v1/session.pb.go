@@ -809,7 +809,9 @@ type Heartbeat struct {
 	Interval *durationpb.Duration `protobuf:"bytes,1,opt,name=interval,proto3" json:"interval,omitempty"`
 	// From the manager: the agent sends its next heartbeat at once. Only agents that send WatchedNodes
 	// do this.
-	Answer        bool `protobuf:"varint,2,opt,name=answer,proto3" json:"answer,omitempty"`
+	Answer bool `protobuf:"varint,2,opt,name=answer,proto3" json:"answer,omitempty"`
+	// From the agent: the time on its machine.
+	Time          *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -858,11 +860,21 @@ func (x *Heartbeat) GetAnswer() bool {
 	return false
 }
 
-// The nodes that this node watches: it sends them echo requests over the overlay. The list contains
-// only nodes that have answered before.
+func (x *Heartbeat) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+// The nodes that this node watches: it sends them echo requests over the overlay.
 type WatchedNodes struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Nodes         []*WatchedNode         `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The watched nodes that have answered before.
+	Nodes []*WatchedNode `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// The watched nodes that have neither answered nor completed a WireGuard handshake for several
+	// seconds, including those that have never answered.
+	Unanswered    []*UnansweredNode `protobuf:"bytes,2,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -904,6 +916,67 @@ func (x *WatchedNodes) GetNodes() []*WatchedNode {
 	return nil
 }
 
+func (x *WatchedNodes) GetUnanswered() []*UnansweredNode {
+	if x != nil {
+		return x.Unanswered
+	}
+	return nil
+}
+
+type UnansweredNode struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// There is no valid WireGuard session with the node. So the cause is not a firewall that drops
+	// only echo requests.
+	NoSession     bool `protobuf:"varint,2,opt,name=no_session,json=noSession,proto3" json:"no_session,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnansweredNode) Reset() {
+	*x = UnansweredNode{}
+	mi := &file_warren_v1_session_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnansweredNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnansweredNode) ProtoMessage() {}
+
+func (x *UnansweredNode) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_session_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnansweredNode.ProtoReflect.Descriptor instead.
+func (*UnansweredNode) Descriptor() ([]byte, []int) {
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *UnansweredNode) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *UnansweredNode) GetNoSession() bool {
+	if x != nil {
+		return x.NoSession
+	}
+	return false
+}
+
 type WatchedNode struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -915,7 +988,7 @@ type WatchedNode struct {
 
 func (x *WatchedNode) Reset() {
 	*x = WatchedNode{}
-	mi := &file_warren_v1_session_proto_msgTypes[6]
+	mi := &file_warren_v1_session_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +1000,7 @@ func (x *WatchedNode) String() string {
 func (*WatchedNode) ProtoMessage() {}
 
 func (x *WatchedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[6]
+	mi := &file_warren_v1_session_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +1013,7 @@ func (x *WatchedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedNode.ProtoReflect.Descriptor instead.
 func (*WatchedNode) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *WatchedNode) GetNodeId() string {
@@ -968,7 +1041,7 @@ type Goodbye struct {
 
 func (x *Goodbye) Reset() {
 	*x = Goodbye{}
-	mi := &file_warren_v1_session_proto_msgTypes[7]
+	mi := &file_warren_v1_session_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -980,7 +1053,7 @@ func (x *Goodbye) String() string {
 func (*Goodbye) ProtoMessage() {}
 
 func (x *Goodbye) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[7]
+	mi := &file_warren_v1_session_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -993,7 +1066,7 @@ func (x *Goodbye) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Goodbye.ProtoReflect.Descriptor instead.
 func (*Goodbye) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Goodbye) GetLeaving() bool {
@@ -1013,7 +1086,7 @@ type StatusReport struct {
 
 func (x *StatusReport) Reset() {
 	*x = StatusReport{}
-	mi := &file_warren_v1_session_proto_msgTypes[8]
+	mi := &file_warren_v1_session_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1025,7 +1098,7 @@ func (x *StatusReport) String() string {
 func (*StatusReport) ProtoMessage() {}
 
 func (x *StatusReport) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[8]
+	mi := &file_warren_v1_session_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1038,7 +1111,7 @@ func (x *StatusReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReport.ProtoReflect.Descriptor instead.
 func (*StatusReport) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StatusReport) GetTasks() []*TaskReport {
@@ -1058,7 +1131,7 @@ type TaskReport struct {
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_warren_v1_session_proto_msgTypes[9]
+	mi := &file_warren_v1_session_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1070,7 +1143,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[9]
+	mi := &file_warren_v1_session_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1083,7 +1156,7 @@ func (x *TaskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskReport.ProtoReflect.Descriptor instead.
 func (*TaskReport) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TaskReport) GetTaskId() string {
@@ -1118,7 +1191,7 @@ type Assignments struct {
 
 func (x *Assignments) Reset() {
 	*x = Assignments{}
-	mi := &file_warren_v1_session_proto_msgTypes[10]
+	mi := &file_warren_v1_session_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1130,7 +1203,7 @@ func (x *Assignments) String() string {
 func (*Assignments) ProtoMessage() {}
 
 func (x *Assignments) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[10]
+	mi := &file_warren_v1_session_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1143,7 +1216,7 @@ func (x *Assignments) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignments.ProtoReflect.Descriptor instead.
 func (*Assignments) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Assignments) GetFull() bool {
@@ -1211,7 +1284,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_warren_v1_session_proto_msgTypes[11]
+	mi := &file_warren_v1_session_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1223,7 +1296,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[11]
+	mi := &file_warren_v1_session_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1236,7 +1309,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Assignment) GetTask() *Task {
@@ -1331,7 +1404,7 @@ type KeptOutput struct {
 
 func (x *KeptOutput) Reset() {
 	*x = KeptOutput{}
-	mi := &file_warren_v1_session_proto_msgTypes[12]
+	mi := &file_warren_v1_session_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1343,7 +1416,7 @@ func (x *KeptOutput) String() string {
 func (*KeptOutput) ProtoMessage() {}
 
 func (x *KeptOutput) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[12]
+	mi := &file_warren_v1_session_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1356,7 +1429,7 @@ func (x *KeptOutput) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptOutput.ProtoReflect.Descriptor instead.
 func (*KeptOutput) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *KeptOutput) GetFull() bool {
@@ -1395,7 +1468,7 @@ type KeptService struct {
 
 func (x *KeptService) Reset() {
 	*x = KeptService{}
-	mi := &file_warren_v1_session_proto_msgTypes[13]
+	mi := &file_warren_v1_session_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1407,7 +1480,7 @@ func (x *KeptService) String() string {
 func (*KeptService) ProtoMessage() {}
 
 func (x *KeptService) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[13]
+	mi := &file_warren_v1_session_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1420,7 +1493,7 @@ func (x *KeptService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptService.ProtoReflect.Descriptor instead.
 func (*KeptService) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *KeptService) GetServiceId() string {
@@ -1462,7 +1535,7 @@ type RemovedServices struct {
 
 func (x *RemovedServices) Reset() {
 	*x = RemovedServices{}
-	mi := &file_warren_v1_session_proto_msgTypes[14]
+	mi := &file_warren_v1_session_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1474,7 +1547,7 @@ func (x *RemovedServices) String() string {
 func (*RemovedServices) ProtoMessage() {}
 
 func (x *RemovedServices) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[14]
+	mi := &file_warren_v1_session_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1487,7 +1560,7 @@ func (x *RemovedServices) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedServices.ProtoReflect.Descriptor instead.
 func (*RemovedServices) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RemovedServices) GetServiceIds() []string {
@@ -1515,7 +1588,7 @@ type HeldImages struct {
 
 func (x *HeldImages) Reset() {
 	*x = HeldImages{}
-	mi := &file_warren_v1_session_proto_msgTypes[15]
+	mi := &file_warren_v1_session_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1527,7 +1600,7 @@ func (x *HeldImages) String() string {
 func (*HeldImages) ProtoMessage() {}
 
 func (x *HeldImages) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[15]
+	mi := &file_warren_v1_session_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1540,7 +1613,7 @@ func (x *HeldImages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldImages.ProtoReflect.Descriptor instead.
 func (*HeldImages) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *HeldImages) GetFull() bool {
@@ -1583,7 +1656,7 @@ type MissingImage struct {
 
 func (x *MissingImage) Reset() {
 	*x = MissingImage{}
-	mi := &file_warren_v1_session_proto_msgTypes[16]
+	mi := &file_warren_v1_session_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1595,7 +1668,7 @@ func (x *MissingImage) String() string {
 func (*MissingImage) ProtoMessage() {}
 
 func (x *MissingImage) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[16]
+	mi := &file_warren_v1_session_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1608,7 +1681,7 @@ func (x *MissingImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingImage.ProtoReflect.Descriptor instead.
 func (*MissingImage) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MissingImage) GetDigest() string {
@@ -1648,7 +1721,7 @@ type HeldImage struct {
 
 func (x *HeldImage) Reset() {
 	*x = HeldImage{}
-	mi := &file_warren_v1_session_proto_msgTypes[17]
+	mi := &file_warren_v1_session_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1660,7 +1733,7 @@ func (x *HeldImage) String() string {
 func (*HeldImage) ProtoMessage() {}
 
 func (x *HeldImage) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[17]
+	mi := &file_warren_v1_session_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1673,7 +1746,7 @@ func (x *HeldImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldImage.ProtoReflect.Descriptor instead.
 func (*HeldImage) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *HeldImage) GetDigest() string {
@@ -1732,7 +1805,7 @@ type KeepImages struct {
 
 func (x *KeepImages) Reset() {
 	*x = KeepImages{}
-	mi := &file_warren_v1_session_proto_msgTypes[18]
+	mi := &file_warren_v1_session_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1744,7 +1817,7 @@ func (x *KeepImages) String() string {
 func (*KeepImages) ProtoMessage() {}
 
 func (x *KeepImages) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[18]
+	mi := &file_warren_v1_session_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1757,7 +1830,7 @@ func (x *KeepImages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImages.ProtoReflect.Descriptor instead.
 func (*KeepImages) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *KeepImages) GetImages() []*KeepImage {
@@ -1788,7 +1861,7 @@ type KeepImage struct {
 
 func (x *KeepImage) Reset() {
 	*x = KeepImage{}
-	mi := &file_warren_v1_session_proto_msgTypes[19]
+	mi := &file_warren_v1_session_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1800,7 +1873,7 @@ func (x *KeepImage) String() string {
 func (*KeepImage) ProtoMessage() {}
 
 func (x *KeepImage) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[19]
+	mi := &file_warren_v1_session_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1813,7 +1886,7 @@ func (x *KeepImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImage.ProtoReflect.Descriptor instead.
 func (*KeepImage) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{19}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *KeepImage) GetImage() string {
@@ -1852,7 +1925,7 @@ type LocateImageRequest struct {
 
 func (x *LocateImageRequest) Reset() {
 	*x = LocateImageRequest{}
-	mi := &file_warren_v1_session_proto_msgTypes[20]
+	mi := &file_warren_v1_session_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1864,7 +1937,7 @@ func (x *LocateImageRequest) String() string {
 func (*LocateImageRequest) ProtoMessage() {}
 
 func (x *LocateImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[20]
+	mi := &file_warren_v1_session_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1877,7 +1950,7 @@ func (x *LocateImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateImageRequest.ProtoReflect.Descriptor instead.
 func (*LocateImageRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{20}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LocateImageRequest) GetMessage() isLocateImageRequest_Message {
@@ -1965,7 +2038,7 @@ type LocateStart struct {
 
 func (x *LocateStart) Reset() {
 	*x = LocateStart{}
-	mi := &file_warren_v1_session_proto_msgTypes[21]
+	mi := &file_warren_v1_session_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1977,7 +2050,7 @@ func (x *LocateStart) String() string {
 func (*LocateStart) ProtoMessage() {}
 
 func (x *LocateStart) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[21]
+	mi := &file_warren_v1_session_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1990,7 +2063,7 @@ func (x *LocateStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateStart.ProtoReflect.Descriptor instead.
 func (*LocateStart) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{21}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LocateStart) GetImage() string {
@@ -2024,7 +2097,7 @@ type LocateBlob struct {
 
 func (x *LocateBlob) Reset() {
 	*x = LocateBlob{}
-	mi := &file_warren_v1_session_proto_msgTypes[22]
+	mi := &file_warren_v1_session_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2036,7 +2109,7 @@ func (x *LocateBlob) String() string {
 func (*LocateBlob) ProtoMessage() {}
 
 func (x *LocateBlob) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[22]
+	mi := &file_warren_v1_session_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2049,7 +2122,7 @@ func (x *LocateBlob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlob.ProtoReflect.Descriptor instead.
 func (*LocateBlob) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{22}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *LocateBlob) GetDigest() string {
@@ -2091,7 +2164,7 @@ type BlobProgress struct {
 
 func (x *BlobProgress) Reset() {
 	*x = BlobProgress{}
-	mi := &file_warren_v1_session_proto_msgTypes[23]
+	mi := &file_warren_v1_session_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2103,7 +2176,7 @@ func (x *BlobProgress) String() string {
 func (*BlobProgress) ProtoMessage() {}
 
 func (x *BlobProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[23]
+	mi := &file_warren_v1_session_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2116,7 +2189,7 @@ func (x *BlobProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlobProgress.ProtoReflect.Descriptor instead.
 func (*BlobProgress) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{23}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BlobProgress) GetBlobs() []*BlobOffset {
@@ -2137,7 +2210,7 @@ type BlobOffset struct {
 
 func (x *BlobOffset) Reset() {
 	*x = BlobOffset{}
-	mi := &file_warren_v1_session_proto_msgTypes[24]
+	mi := &file_warren_v1_session_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2149,7 +2222,7 @@ func (x *BlobOffset) String() string {
 func (*BlobOffset) ProtoMessage() {}
 
 func (x *BlobOffset) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[24]
+	mi := &file_warren_v1_session_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2162,7 +2235,7 @@ func (x *BlobOffset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlobOffset.ProtoReflect.Descriptor instead.
 func (*BlobOffset) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{24}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *BlobOffset) GetDigest() string {
@@ -2189,7 +2262,7 @@ type BlobReceived struct {
 
 func (x *BlobReceived) Reset() {
 	*x = BlobReceived{}
-	mi := &file_warren_v1_session_proto_msgTypes[25]
+	mi := &file_warren_v1_session_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2201,7 +2274,7 @@ func (x *BlobReceived) String() string {
 func (*BlobReceived) ProtoMessage() {}
 
 func (x *BlobReceived) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[25]
+	mi := &file_warren_v1_session_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2214,7 +2287,7 @@ func (x *BlobReceived) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlobReceived.ProtoReflect.Descriptor instead.
 func (*BlobReceived) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{25}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BlobReceived) GetDigest() string {
@@ -2233,7 +2306,7 @@ type LocateImageResponse struct {
 
 func (x *LocateImageResponse) Reset() {
 	*x = LocateImageResponse{}
-	mi := &file_warren_v1_session_proto_msgTypes[26]
+	mi := &file_warren_v1_session_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2245,7 +2318,7 @@ func (x *LocateImageResponse) String() string {
 func (*LocateImageResponse) ProtoMessage() {}
 
 func (x *LocateImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[26]
+	mi := &file_warren_v1_session_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2258,7 +2331,7 @@ func (x *LocateImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateImageResponse.ProtoReflect.Descriptor instead.
 func (*LocateImageResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{26}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *LocateImageResponse) GetSource() *BlobSource {
@@ -2285,7 +2358,7 @@ type BlobSource struct {
 
 func (x *BlobSource) Reset() {
 	*x = BlobSource{}
-	mi := &file_warren_v1_session_proto_msgTypes[27]
+	mi := &file_warren_v1_session_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2297,7 +2370,7 @@ func (x *BlobSource) String() string {
 func (*BlobSource) ProtoMessage() {}
 
 func (x *BlobSource) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[27]
+	mi := &file_warren_v1_session_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2310,7 +2383,7 @@ func (x *BlobSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlobSource.ProtoReflect.Descriptor instead.
 func (*BlobSource) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{27}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BlobSource) GetDigest() string {
@@ -2351,7 +2424,7 @@ type VolumeReport struct {
 
 func (x *VolumeReport) Reset() {
 	*x = VolumeReport{}
-	mi := &file_warren_v1_session_proto_msgTypes[28]
+	mi := &file_warren_v1_session_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2363,7 +2436,7 @@ func (x *VolumeReport) String() string {
 func (*VolumeReport) ProtoMessage() {}
 
 func (x *VolumeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[28]
+	mi := &file_warren_v1_session_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2376,7 +2449,7 @@ func (x *VolumeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeReport.ProtoReflect.Descriptor instead.
 func (*VolumeReport) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{28}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *VolumeReport) GetVolumes() []*Volume {
@@ -2396,7 +2469,7 @@ type DeleteVolumes struct {
 
 func (x *DeleteVolumes) Reset() {
 	*x = DeleteVolumes{}
-	mi := &file_warren_v1_session_proto_msgTypes[29]
+	mi := &file_warren_v1_session_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2408,7 +2481,7 @@ func (x *DeleteVolumes) String() string {
 func (*DeleteVolumes) ProtoMessage() {}
 
 func (x *DeleteVolumes) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[29]
+	mi := &file_warren_v1_session_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2421,7 +2494,7 @@ func (x *DeleteVolumes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumes.ProtoReflect.Descriptor instead.
 func (*DeleteVolumes) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{29}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DeleteVolumes) GetVolumeIds() []string {
@@ -2441,7 +2514,7 @@ type GetRegistryLoginRequest struct {
 
 func (x *GetRegistryLoginRequest) Reset() {
 	*x = GetRegistryLoginRequest{}
-	mi := &file_warren_v1_session_proto_msgTypes[30]
+	mi := &file_warren_v1_session_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2453,7 +2526,7 @@ func (x *GetRegistryLoginRequest) String() string {
 func (*GetRegistryLoginRequest) ProtoMessage() {}
 
 func (x *GetRegistryLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[30]
+	mi := &file_warren_v1_session_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2466,7 +2539,7 @@ func (x *GetRegistryLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRegistryLoginRequest.ProtoReflect.Descriptor instead.
 func (*GetRegistryLoginRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{30}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetRegistryLoginRequest) GetRegistry() string {
@@ -2486,7 +2559,7 @@ type GetRegistryLoginResponse struct {
 
 func (x *GetRegistryLoginResponse) Reset() {
 	*x = GetRegistryLoginResponse{}
-	mi := &file_warren_v1_session_proto_msgTypes[31]
+	mi := &file_warren_v1_session_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2571,7 @@ func (x *GetRegistryLoginResponse) String() string {
 func (*GetRegistryLoginResponse) ProtoMessage() {}
 
 func (x *GetRegistryLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[31]
+	mi := &file_warren_v1_session_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2511,7 +2584,7 @@ func (x *GetRegistryLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRegistryLoginResponse.ProtoReflect.Descriptor instead.
 func (*GetRegistryLoginResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{31}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GetRegistryLoginResponse) GetUsername() string {
@@ -2538,7 +2611,7 @@ type SecretValues struct {
 
 func (x *SecretValues) Reset() {
 	*x = SecretValues{}
-	mi := &file_warren_v1_session_proto_msgTypes[32]
+	mi := &file_warren_v1_session_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2623,7 @@ func (x *SecretValues) String() string {
 func (*SecretValues) ProtoMessage() {}
 
 func (x *SecretValues) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[32]
+	mi := &file_warren_v1_session_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2563,7 +2636,7 @@ func (x *SecretValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecretValues.ProtoReflect.Descriptor instead.
 func (*SecretValues) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{32}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SecretValues) GetValues() []*SecretValue {
@@ -2588,7 +2661,7 @@ type SecretValue struct {
 
 func (x *SecretValue) Reset() {
 	*x = SecretValue{}
-	mi := &file_warren_v1_session_proto_msgTypes[33]
+	mi := &file_warren_v1_session_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2600,7 +2673,7 @@ func (x *SecretValue) String() string {
 func (*SecretValue) ProtoMessage() {}
 
 func (x *SecretValue) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[33]
+	mi := &file_warren_v1_session_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2613,7 +2686,7 @@ func (x *SecretValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecretValue.ProtoReflect.Descriptor instead.
 func (*SecretValue) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{33}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SecretValue) GetId() string {
@@ -2661,7 +2734,7 @@ type SharedFiles struct {
 
 func (x *SharedFiles) Reset() {
 	*x = SharedFiles{}
-	mi := &file_warren_v1_session_proto_msgTypes[34]
+	mi := &file_warren_v1_session_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2673,7 +2746,7 @@ func (x *SharedFiles) String() string {
 func (*SharedFiles) ProtoMessage() {}
 
 func (x *SharedFiles) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[34]
+	mi := &file_warren_v1_session_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2686,7 +2759,7 @@ func (x *SharedFiles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedFiles.ProtoReflect.Descriptor instead.
 func (*SharedFiles) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{34}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SharedFiles) GetFull() bool {
@@ -2736,7 +2809,7 @@ type PutSharedFileRequest struct {
 
 func (x *PutSharedFileRequest) Reset() {
 	*x = PutSharedFileRequest{}
-	mi := &file_warren_v1_session_proto_msgTypes[35]
+	mi := &file_warren_v1_session_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2748,7 +2821,7 @@ func (x *PutSharedFileRequest) String() string {
 func (*PutSharedFileRequest) ProtoMessage() {}
 
 func (x *PutSharedFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[35]
+	mi := &file_warren_v1_session_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2761,7 +2834,7 @@ func (x *PutSharedFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSharedFileRequest.ProtoReflect.Descriptor instead.
 func (*PutSharedFileRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{35}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PutSharedFileRequest) GetName() string {
@@ -2793,7 +2866,7 @@ type PutSharedFileResponse struct {
 
 func (x *PutSharedFileResponse) Reset() {
 	*x = PutSharedFileResponse{}
-	mi := &file_warren_v1_session_proto_msgTypes[36]
+	mi := &file_warren_v1_session_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2805,7 +2878,7 @@ func (x *PutSharedFileResponse) String() string {
 func (*PutSharedFileResponse) ProtoMessage() {}
 
 func (x *PutSharedFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[36]
+	mi := &file_warren_v1_session_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2818,7 +2891,7 @@ func (x *PutSharedFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSharedFileResponse.ProtoReflect.Descriptor instead.
 func (*PutSharedFileResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{36}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{37}
 }
 
 // Asks the agent to call Relay.
@@ -2858,7 +2931,7 @@ type OpenStream struct {
 
 func (x *OpenStream) Reset() {
 	*x = OpenStream{}
-	mi := &file_warren_v1_session_proto_msgTypes[37]
+	mi := &file_warren_v1_session_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2870,7 +2943,7 @@ func (x *OpenStream) String() string {
 func (*OpenStream) ProtoMessage() {}
 
 func (x *OpenStream) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[37]
+	mi := &file_warren_v1_session_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2883,7 +2956,7 @@ func (x *OpenStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenStream.ProtoReflect.Descriptor instead.
 func (*OpenStream) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{37}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *OpenStream) GetStreamId() string {
@@ -3261,7 +3334,7 @@ type TryTaskPurpose struct {
 
 func (x *TryTaskPurpose) Reset() {
 	*x = TryTaskPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[38]
+	mi := &file_warren_v1_session_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3273,7 +3346,7 @@ func (x *TryTaskPurpose) String() string {
 func (*TryTaskPurpose) ProtoMessage() {}
 
 func (x *TryTaskPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[38]
+	mi := &file_warren_v1_session_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3286,7 +3359,7 @@ func (x *TryTaskPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryTaskPurpose.ProtoReflect.Descriptor instead.
 func (*TryTaskPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{38}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *TryTaskPurpose) GetAssignment() *Assignment {
@@ -3309,7 +3382,7 @@ type CheckBlobsPurpose struct {
 
 func (x *CheckBlobsPurpose) Reset() {
 	*x = CheckBlobsPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[39]
+	mi := &file_warren_v1_session_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3321,7 +3394,7 @@ func (x *CheckBlobsPurpose) String() string {
 func (*CheckBlobsPurpose) ProtoMessage() {}
 
 func (x *CheckBlobsPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[39]
+	mi := &file_warren_v1_session_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3334,7 +3407,7 @@ func (x *CheckBlobsPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckBlobsPurpose.ProtoReflect.Descriptor instead.
 func (*CheckBlobsPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{39}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CheckBlobsPurpose) GetRepository() string {
@@ -3366,7 +3439,7 @@ type ReadBlobPurpose struct {
 
 func (x *ReadBlobPurpose) Reset() {
 	*x = ReadBlobPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[40]
+	mi := &file_warren_v1_session_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3378,7 +3451,7 @@ func (x *ReadBlobPurpose) String() string {
 func (*ReadBlobPurpose) ProtoMessage() {}
 
 func (x *ReadBlobPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[40]
+	mi := &file_warren_v1_session_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3391,7 +3464,7 @@ func (x *ReadBlobPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobPurpose.ProtoReflect.Descriptor instead.
 func (*ReadBlobPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{40}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReadBlobPurpose) GetDigest() string {
@@ -3444,7 +3517,7 @@ type WriteBlobPurpose struct {
 
 func (x *WriteBlobPurpose) Reset() {
 	*x = WriteBlobPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[41]
+	mi := &file_warren_v1_session_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3456,7 +3529,7 @@ func (x *WriteBlobPurpose) String() string {
 func (*WriteBlobPurpose) ProtoMessage() {}
 
 func (x *WriteBlobPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[41]
+	mi := &file_warren_v1_session_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3469,7 +3542,7 @@ func (x *WriteBlobPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteBlobPurpose.ProtoReflect.Descriptor instead.
 func (*WriteBlobPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{41}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *WriteBlobPurpose) GetRepository() string {
@@ -3536,7 +3609,7 @@ type StoreManifestPurpose struct {
 
 func (x *StoreManifestPurpose) Reset() {
 	*x = StoreManifestPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[42]
+	mi := &file_warren_v1_session_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3548,7 +3621,7 @@ func (x *StoreManifestPurpose) String() string {
 func (*StoreManifestPurpose) ProtoMessage() {}
 
 func (x *StoreManifestPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[42]
+	mi := &file_warren_v1_session_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3561,7 +3634,7 @@ func (x *StoreManifestPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreManifestPurpose.ProtoReflect.Descriptor instead.
 func (*StoreManifestPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{42}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *StoreManifestPurpose) GetRepository() string {
@@ -3611,7 +3684,7 @@ type ExecPurpose struct {
 
 func (x *ExecPurpose) Reset() {
 	*x = ExecPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[43]
+	mi := &file_warren_v1_session_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3623,7 +3696,7 @@ func (x *ExecPurpose) String() string {
 func (*ExecPurpose) ProtoMessage() {}
 
 func (x *ExecPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[43]
+	mi := &file_warren_v1_session_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3636,7 +3709,7 @@ func (x *ExecPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecPurpose.ProtoReflect.Descriptor instead.
 func (*ExecPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{43}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ExecPurpose) GetTaskId() string {
@@ -3665,7 +3738,7 @@ type AttachPurpose struct {
 
 func (x *AttachPurpose) Reset() {
 	*x = AttachPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[44]
+	mi := &file_warren_v1_session_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3677,7 +3750,7 @@ func (x *AttachPurpose) String() string {
 func (*AttachPurpose) ProtoMessage() {}
 
 func (x *AttachPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[44]
+	mi := &file_warren_v1_session_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3690,7 +3763,7 @@ func (x *AttachPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachPurpose.ProtoReflect.Descriptor instead.
 func (*AttachPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{44}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *AttachPurpose) GetTaskId() string {
@@ -3719,7 +3792,7 @@ type ReadFilesPurpose struct {
 
 func (x *ReadFilesPurpose) Reset() {
 	*x = ReadFilesPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[45]
+	mi := &file_warren_v1_session_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3731,7 +3804,7 @@ func (x *ReadFilesPurpose) String() string {
 func (*ReadFilesPurpose) ProtoMessage() {}
 
 func (x *ReadFilesPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[45]
+	mi := &file_warren_v1_session_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3744,7 +3817,7 @@ func (x *ReadFilesPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFilesPurpose.ProtoReflect.Descriptor instead.
 func (*ReadFilesPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{45}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ReadFilesPurpose) GetTaskId() string {
@@ -3780,7 +3853,7 @@ type WriteFilesPurpose struct {
 
 func (x *WriteFilesPurpose) Reset() {
 	*x = WriteFilesPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[46]
+	mi := &file_warren_v1_session_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3792,7 +3865,7 @@ func (x *WriteFilesPurpose) String() string {
 func (*WriteFilesPurpose) ProtoMessage() {}
 
 func (x *WriteFilesPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[46]
+	mi := &file_warren_v1_session_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3805,7 +3878,7 @@ func (x *WriteFilesPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteFilesPurpose.ProtoReflect.Descriptor instead.
 func (*WriteFilesPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{46}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *WriteFilesPurpose) GetTaskId() string {
@@ -3834,7 +3907,7 @@ type ForwardPurpose struct {
 
 func (x *ForwardPurpose) Reset() {
 	*x = ForwardPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[47]
+	mi := &file_warren_v1_session_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3846,7 +3919,7 @@ func (x *ForwardPurpose) String() string {
 func (*ForwardPurpose) ProtoMessage() {}
 
 func (x *ForwardPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[47]
+	mi := &file_warren_v1_session_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3859,7 +3932,7 @@ func (x *ForwardPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardPurpose.ProtoReflect.Descriptor instead.
 func (*ForwardPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{47}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ForwardPurpose) GetTaskId() string {
@@ -3886,7 +3959,7 @@ type FindPathsPurpose struct {
 
 func (x *FindPathsPurpose) Reset() {
 	*x = FindPathsPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[48]
+	mi := &file_warren_v1_session_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3898,7 +3971,7 @@ func (x *FindPathsPurpose) String() string {
 func (*FindPathsPurpose) ProtoMessage() {}
 
 func (x *FindPathsPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[48]
+	mi := &file_warren_v1_session_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3911,7 +3984,7 @@ func (x *FindPathsPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindPathsPurpose.ProtoReflect.Descriptor instead.
 func (*FindPathsPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{48}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *FindPathsPurpose) GetPaths() []string {
@@ -3931,7 +4004,7 @@ type VolumeSizesPurpose struct {
 
 func (x *VolumeSizesPurpose) Reset() {
 	*x = VolumeSizesPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[49]
+	mi := &file_warren_v1_session_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3943,7 +4016,7 @@ func (x *VolumeSizesPurpose) String() string {
 func (*VolumeSizesPurpose) ProtoMessage() {}
 
 func (x *VolumeSizesPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[49]
+	mi := &file_warren_v1_session_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3956,7 +4029,7 @@ func (x *VolumeSizesPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSizesPurpose.ProtoReflect.Descriptor instead.
 func (*VolumeSizesPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{49}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *VolumeSizesPurpose) GetVolumeIds() []string {
@@ -3979,7 +4052,7 @@ type ReadVolumePurpose struct {
 
 func (x *ReadVolumePurpose) Reset() {
 	*x = ReadVolumePurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[50]
+	mi := &file_warren_v1_session_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3991,7 +4064,7 @@ func (x *ReadVolumePurpose) String() string {
 func (*ReadVolumePurpose) ProtoMessage() {}
 
 func (x *ReadVolumePurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[50]
+	mi := &file_warren_v1_session_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4004,7 +4077,7 @@ func (x *ReadVolumePurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadVolumePurpose.ProtoReflect.Descriptor instead.
 func (*ReadVolumePurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{50}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ReadVolumePurpose) GetVolumeId() string {
@@ -4035,7 +4108,7 @@ type WriteVolumePurpose struct {
 
 func (x *WriteVolumePurpose) Reset() {
 	*x = WriteVolumePurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[51]
+	mi := &file_warren_v1_session_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4047,7 +4120,7 @@ func (x *WriteVolumePurpose) String() string {
 func (*WriteVolumePurpose) ProtoMessage() {}
 
 func (x *WriteVolumePurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[51]
+	mi := &file_warren_v1_session_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4060,7 +4133,7 @@ func (x *WriteVolumePurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteVolumePurpose.ProtoReflect.Descriptor instead.
 func (*WriteVolumePurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{51}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *WriteVolumePurpose) GetVolume() *Volume {
@@ -4093,7 +4166,7 @@ type PeersPurpose struct {
 
 func (x *PeersPurpose) Reset() {
 	*x = PeersPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[52]
+	mi := &file_warren_v1_session_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4105,7 +4178,7 @@ func (x *PeersPurpose) String() string {
 func (*PeersPurpose) ProtoMessage() {}
 
 func (x *PeersPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[52]
+	mi := &file_warren_v1_session_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4118,7 +4191,7 @@ func (x *PeersPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeersPurpose.ProtoReflect.Descriptor instead.
 func (*PeersPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{52}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{53}
 }
 
 // Asks the agent to ping other nodes over the overlay.
@@ -4134,7 +4207,7 @@ type PingPurpose struct {
 
 func (x *PingPurpose) Reset() {
 	*x = PingPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[53]
+	mi := &file_warren_v1_session_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4146,7 +4219,7 @@ func (x *PingPurpose) String() string {
 func (*PingPurpose) ProtoMessage() {}
 
 func (x *PingPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[53]
+	mi := &file_warren_v1_session_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4159,7 +4232,7 @@ func (x *PingPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PingPurpose.ProtoReflect.Descriptor instead.
 func (*PingPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{53}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PingPurpose) GetAddresses() []string {
@@ -4193,7 +4266,7 @@ type UsagePurpose struct {
 
 func (x *UsagePurpose) Reset() {
 	*x = UsagePurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[54]
+	mi := &file_warren_v1_session_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4205,7 +4278,7 @@ func (x *UsagePurpose) String() string {
 func (*UsagePurpose) ProtoMessage() {}
 
 func (x *UsagePurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[54]
+	mi := &file_warren_v1_session_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4218,7 +4291,7 @@ func (x *UsagePurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsagePurpose.ProtoReflect.Descriptor instead.
 func (*UsagePurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{54}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *UsagePurpose) GetInterval() *durationpb.Duration {
@@ -4258,7 +4331,7 @@ type DiskPurpose struct {
 
 func (x *DiskPurpose) Reset() {
 	*x = DiskPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[55]
+	mi := &file_warren_v1_session_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4270,7 +4343,7 @@ func (x *DiskPurpose) String() string {
 func (*DiskPurpose) ProtoMessage() {}
 
 func (x *DiskPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[55]
+	mi := &file_warren_v1_session_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4283,7 +4356,7 @@ func (x *DiskPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskPurpose.ProtoReflect.Descriptor instead.
 func (*DiskPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{55}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{56}
 }
 
 // Asks the agent to remove the images that no task needs.
@@ -4297,7 +4370,7 @@ type PrunePurpose struct {
 
 func (x *PrunePurpose) Reset() {
 	*x = PrunePurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[56]
+	mi := &file_warren_v1_session_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4309,7 +4382,7 @@ func (x *PrunePurpose) String() string {
 func (*PrunePurpose) ProtoMessage() {}
 
 func (x *PrunePurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[56]
+	mi := &file_warren_v1_session_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4322,7 +4395,7 @@ func (x *PrunePurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrunePurpose.ProtoReflect.Descriptor instead.
 func (*PrunePurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{56}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PrunePurpose) GetDryRun() bool {
@@ -4348,7 +4421,7 @@ type LogsPurpose struct {
 
 func (x *LogsPurpose) Reset() {
 	*x = LogsPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[57]
+	mi := &file_warren_v1_session_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4360,7 +4433,7 @@ func (x *LogsPurpose) String() string {
 func (*LogsPurpose) ProtoMessage() {}
 
 func (x *LogsPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[57]
+	mi := &file_warren_v1_session_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4373,7 +4446,7 @@ func (x *LogsPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogsPurpose.ProtoReflect.Descriptor instead.
 func (*LogsPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{57}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *LogsPurpose) GetTaskId() string {
@@ -4413,7 +4486,7 @@ type CertificatesPurpose struct {
 
 func (x *CertificatesPurpose) Reset() {
 	*x = CertificatesPurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[58]
+	mi := &file_warren_v1_session_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4425,7 +4498,7 @@ func (x *CertificatesPurpose) String() string {
 func (*CertificatesPurpose) ProtoMessage() {}
 
 func (x *CertificatesPurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[58]
+	mi := &file_warren_v1_session_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4438,7 +4511,7 @@ func (x *CertificatesPurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificatesPurpose.ProtoReflect.Descriptor instead.
 func (*CertificatesPurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{58}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{59}
 }
 
 // Asks the node to replace a certificate.
@@ -4452,7 +4525,7 @@ type RenewCertificatePurpose struct {
 
 func (x *RenewCertificatePurpose) Reset() {
 	*x = RenewCertificatePurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[59]
+	mi := &file_warren_v1_session_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4464,7 +4537,7 @@ func (x *RenewCertificatePurpose) String() string {
 func (*RenewCertificatePurpose) ProtoMessage() {}
 
 func (x *RenewCertificatePurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[59]
+	mi := &file_warren_v1_session_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4477,7 +4550,7 @@ func (x *RenewCertificatePurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificatePurpose.ProtoReflect.Descriptor instead.
 func (*RenewCertificatePurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{59}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RenewCertificatePurpose) GetHost() string {
@@ -4505,7 +4578,7 @@ type UpgradePurpose struct {
 
 func (x *UpgradePurpose) Reset() {
 	*x = UpgradePurpose{}
-	mi := &file_warren_v1_session_proto_msgTypes[60]
+	mi := &file_warren_v1_session_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4517,7 +4590,7 @@ func (x *UpgradePurpose) String() string {
 func (*UpgradePurpose) ProtoMessage() {}
 
 func (x *UpgradePurpose) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[60]
+	mi := &file_warren_v1_session_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4530,7 +4603,7 @@ func (x *UpgradePurpose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradePurpose.ProtoReflect.Descriptor instead.
 func (*UpgradePurpose) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{60}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *UpgradePurpose) GetRequest() *UpgradeNodeRequest {
@@ -4550,7 +4623,7 @@ type CloseStream struct {
 
 func (x *CloseStream) Reset() {
 	*x = CloseStream{}
-	mi := &file_warren_v1_session_proto_msgTypes[61]
+	mi := &file_warren_v1_session_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4562,7 +4635,7 @@ func (x *CloseStream) String() string {
 func (*CloseStream) ProtoMessage() {}
 
 func (x *CloseStream) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[61]
+	mi := &file_warren_v1_session_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4575,7 +4648,7 @@ func (x *CloseStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseStream.ProtoReflect.Descriptor instead.
 func (*CloseStream) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{61}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CloseStream) GetStreamId() string {
@@ -4622,7 +4695,7 @@ type RelayRequest struct {
 
 func (x *RelayRequest) Reset() {
 	*x = RelayRequest{}
-	mi := &file_warren_v1_session_proto_msgTypes[62]
+	mi := &file_warren_v1_session_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4634,7 +4707,7 @@ func (x *RelayRequest) String() string {
 func (*RelayRequest) ProtoMessage() {}
 
 func (x *RelayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[62]
+	mi := &file_warren_v1_session_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4647,7 +4720,7 @@ func (x *RelayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayRequest.ProtoReflect.Descriptor instead.
 func (*RelayRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{62}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RelayRequest) GetStreamId() string {
@@ -4997,7 +5070,7 @@ type BlobData struct {
 
 func (x *BlobData) Reset() {
 	*x = BlobData{}
-	mi := &file_warren_v1_session_proto_msgTypes[63]
+	mi := &file_warren_v1_session_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5009,7 +5082,7 @@ func (x *BlobData) String() string {
 func (*BlobData) ProtoMessage() {}
 
 func (x *BlobData) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[63]
+	mi := &file_warren_v1_session_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5022,7 +5095,7 @@ func (x *BlobData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlobData.ProtoReflect.Descriptor instead.
 func (*BlobData) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{63}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *BlobData) GetData() []byte {
@@ -5097,7 +5170,7 @@ type BlobList struct {
 
 func (x *BlobList) Reset() {
 	*x = BlobList{}
-	mi := &file_warren_v1_session_proto_msgTypes[64]
+	mi := &file_warren_v1_session_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5109,7 +5182,7 @@ func (x *BlobList) String() string {
 func (*BlobList) ProtoMessage() {}
 
 func (x *BlobList) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[64]
+	mi := &file_warren_v1_session_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5122,7 +5195,7 @@ func (x *BlobList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlobList.ProtoReflect.Descriptor instead.
 func (*BlobList) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{64}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *BlobList) GetBlobs() []*ImageBlob {
@@ -5147,7 +5220,7 @@ type StoredManifest struct {
 
 func (x *StoredManifest) Reset() {
 	*x = StoredManifest{}
-	mi := &file_warren_v1_session_proto_msgTypes[65]
+	mi := &file_warren_v1_session_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5159,7 +5232,7 @@ func (x *StoredManifest) String() string {
 func (*StoredManifest) ProtoMessage() {}
 
 func (x *StoredManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[65]
+	mi := &file_warren_v1_session_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5172,7 +5245,7 @@ func (x *StoredManifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredManifest.ProtoReflect.Descriptor instead.
 func (*StoredManifest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{65}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *StoredManifest) GetMissing() []string {
@@ -5210,7 +5283,7 @@ type FilesData struct {
 
 func (x *FilesData) Reset() {
 	*x = FilesData{}
-	mi := &file_warren_v1_session_proto_msgTypes[66]
+	mi := &file_warren_v1_session_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5222,7 +5295,7 @@ func (x *FilesData) String() string {
 func (*FilesData) ProtoMessage() {}
 
 func (x *FilesData) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[66]
+	mi := &file_warren_v1_session_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5235,7 +5308,7 @@ func (x *FilesData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FilesData.ProtoReflect.Descriptor instead.
 func (*FilesData) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{66}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *FilesData) GetData() []byte {
@@ -5285,7 +5358,7 @@ type PortData struct {
 
 func (x *PortData) Reset() {
 	*x = PortData{}
-	mi := &file_warren_v1_session_proto_msgTypes[67]
+	mi := &file_warren_v1_session_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5297,7 +5370,7 @@ func (x *PortData) String() string {
 func (*PortData) ProtoMessage() {}
 
 func (x *PortData) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[67]
+	mi := &file_warren_v1_session_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5310,7 +5383,7 @@ func (x *PortData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PortData.ProtoReflect.Descriptor instead.
 func (*PortData) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{67}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *PortData) GetData() []byte {
@@ -5337,7 +5410,7 @@ type MissingPaths struct {
 
 func (x *MissingPaths) Reset() {
 	*x = MissingPaths{}
-	mi := &file_warren_v1_session_proto_msgTypes[68]
+	mi := &file_warren_v1_session_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5349,7 +5422,7 @@ func (x *MissingPaths) String() string {
 func (*MissingPaths) ProtoMessage() {}
 
 func (x *MissingPaths) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[68]
+	mi := &file_warren_v1_session_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5362,7 +5435,7 @@ func (x *MissingPaths) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingPaths.ProtoReflect.Descriptor instead.
 func (*MissingPaths) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{68}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *MissingPaths) GetPaths() []string {
@@ -5381,7 +5454,7 @@ type VolumeSizes struct {
 
 func (x *VolumeSizes) Reset() {
 	*x = VolumeSizes{}
-	mi := &file_warren_v1_session_proto_msgTypes[69]
+	mi := &file_warren_v1_session_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5393,7 +5466,7 @@ func (x *VolumeSizes) String() string {
 func (*VolumeSizes) ProtoMessage() {}
 
 func (x *VolumeSizes) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[69]
+	mi := &file_warren_v1_session_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5406,7 +5479,7 @@ func (x *VolumeSizes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSizes.ProtoReflect.Descriptor instead.
 func (*VolumeSizes) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{69}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *VolumeSizes) GetVolumes() []*VolumeSize {
@@ -5428,7 +5501,7 @@ type VolumeSize struct {
 
 func (x *VolumeSize) Reset() {
 	*x = VolumeSize{}
-	mi := &file_warren_v1_session_proto_msgTypes[70]
+	mi := &file_warren_v1_session_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5440,7 +5513,7 @@ func (x *VolumeSize) String() string {
 func (*VolumeSize) ProtoMessage() {}
 
 func (x *VolumeSize) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[70]
+	mi := &file_warren_v1_session_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5453,7 +5526,7 @@ func (x *VolumeSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSize.ProtoReflect.Descriptor instead.
 func (*VolumeSize) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{70}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *VolumeSize) GetVolumeId() string {
@@ -5493,7 +5566,7 @@ type VolumeData struct {
 
 func (x *VolumeData) Reset() {
 	*x = VolumeData{}
-	mi := &file_warren_v1_session_proto_msgTypes[71]
+	mi := &file_warren_v1_session_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5505,7 +5578,7 @@ func (x *VolumeData) String() string {
 func (*VolumeData) ProtoMessage() {}
 
 func (x *VolumeData) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[71]
+	mi := &file_warren_v1_session_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5518,7 +5591,7 @@ func (x *VolumeData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeData.ProtoReflect.Descriptor instead.
 func (*VolumeData) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{71}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *VolumeData) GetData() []byte {
@@ -5575,7 +5648,7 @@ type LogBatch struct {
 
 func (x *LogBatch) Reset() {
 	*x = LogBatch{}
-	mi := &file_warren_v1_session_proto_msgTypes[72]
+	mi := &file_warren_v1_session_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5587,7 +5660,7 @@ func (x *LogBatch) String() string {
 func (*LogBatch) ProtoMessage() {}
 
 func (x *LogBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[72]
+	mi := &file_warren_v1_session_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5600,7 +5673,7 @@ func (x *LogBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogBatch.ProtoReflect.Descriptor instead.
 func (*LogBatch) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{72}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *LogBatch) GetLines() []*LogLine {
@@ -5637,7 +5710,7 @@ type RelayResponse struct {
 
 func (x *RelayResponse) Reset() {
 	*x = RelayResponse{}
-	mi := &file_warren_v1_session_proto_msgTypes[73]
+	mi := &file_warren_v1_session_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5649,7 +5722,7 @@ func (x *RelayResponse) String() string {
 func (*RelayResponse) ProtoMessage() {}
 
 func (x *RelayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[73]
+	mi := &file_warren_v1_session_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5662,7 +5735,7 @@ func (x *RelayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayResponse.ProtoReflect.Descriptor instead.
 func (*RelayResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{73}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RelayResponse) GetData() []byte {
@@ -5713,7 +5786,7 @@ type Directory struct {
 
 func (x *Directory) Reset() {
 	*x = Directory{}
-	mi := &file_warren_v1_session_proto_msgTypes[74]
+	mi := &file_warren_v1_session_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5725,7 +5798,7 @@ func (x *Directory) String() string {
 func (*Directory) ProtoMessage() {}
 
 func (x *Directory) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[74]
+	mi := &file_warren_v1_session_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5738,7 +5811,7 @@ func (x *Directory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Directory.ProtoReflect.Descriptor instead.
 func (*Directory) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{74}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Directory) GetManagers() []string {
@@ -5785,7 +5858,7 @@ type PeerList struct {
 
 func (x *PeerList) Reset() {
 	*x = PeerList{}
-	mi := &file_warren_v1_session_proto_msgTypes[75]
+	mi := &file_warren_v1_session_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5797,7 +5870,7 @@ func (x *PeerList) String() string {
 func (*PeerList) ProtoMessage() {}
 
 func (x *PeerList) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[75]
+	mi := &file_warren_v1_session_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5810,7 +5883,7 @@ func (x *PeerList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerList.ProtoReflect.Descriptor instead.
 func (*PeerList) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{75}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *PeerList) GetPeers() []*OverlayPeer {
@@ -5829,7 +5902,7 @@ type PingList struct {
 
 func (x *PingList) Reset() {
 	*x = PingList{}
-	mi := &file_warren_v1_session_proto_msgTypes[76]
+	mi := &file_warren_v1_session_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5841,7 +5914,7 @@ func (x *PingList) String() string {
 func (*PingList) ProtoMessage() {}
 
 func (x *PingList) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[76]
+	mi := &file_warren_v1_session_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5854,7 +5927,7 @@ func (x *PingList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PingList.ProtoReflect.Descriptor instead.
 func (*PingList) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{76}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PingList) GetPings() []*Ping {
@@ -5889,7 +5962,7 @@ type NetworkConfig struct {
 
 func (x *NetworkConfig) Reset() {
 	*x = NetworkConfig{}
-	mi := &file_warren_v1_session_proto_msgTypes[77]
+	mi := &file_warren_v1_session_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5901,7 +5974,7 @@ func (x *NetworkConfig) String() string {
 func (*NetworkConfig) ProtoMessage() {}
 
 func (x *NetworkConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[77]
+	mi := &file_warren_v1_session_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5914,7 +5987,7 @@ func (x *NetworkConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkConfig.ProtoReflect.Descriptor instead.
 func (*NetworkConfig) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{77}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *NetworkConfig) GetSubnet() string {
@@ -5988,7 +6061,7 @@ type Peers struct {
 
 func (x *Peers) Reset() {
 	*x = Peers{}
-	mi := &file_warren_v1_session_proto_msgTypes[78]
+	mi := &file_warren_v1_session_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6000,7 +6073,7 @@ func (x *Peers) String() string {
 func (*Peers) ProtoMessage() {}
 
 func (x *Peers) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[78]
+	mi := &file_warren_v1_session_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6013,7 +6086,7 @@ func (x *Peers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peers.ProtoReflect.Descriptor instead.
 func (*Peers) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{78}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Peers) GetFull() bool {
@@ -6073,7 +6146,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_warren_v1_session_proto_msgTypes[79]
+	mi := &file_warren_v1_session_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6085,7 +6158,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[79]
+	mi := &file_warren_v1_session_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6098,7 +6171,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{79}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Peer) GetNodeId() string {
@@ -6186,14 +6259,19 @@ type Endpoints struct {
 	RemovedServices []string        `protobuf:"bytes,5,rep,name=removed_services,json=removedServices,proto3" json:"removed_services,omitempty"`
 	Tasks           []*TaskEndpoint `protobuf:"bytes,6,rep,name=tasks,proto3" json:"tasks,omitempty"`
 	// The ids of removed tasks.
-	RemovedTasks  []string `protobuf:"bytes,7,rep,name=removed_tasks,json=removedTasks,proto3" json:"removed_tasks,omitempty"`
+	RemovedTasks []string `protobuf:"bytes,7,rep,name=removed_tasks,json=removedTasks,proto3" json:"removed_tasks,omitempty"`
+	// The ids of all nodes with NodeFault.confirmed. Their tasks receive connections only if their
+	// service has no other task. Set in every message without `more`.
+	UnreachableNodes []string `protobuf:"bytes,8,rep,name=unreachable_nodes,json=unreachableNodes,proto3" json:"unreachable_nodes,omitempty"`
+	// The receiving node has NodeFault.isolated. Set in every message without `more`.
+	Isolated      bool `protobuf:"varint,9,opt,name=isolated,proto3" json:"isolated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Endpoints) Reset() {
 	*x = Endpoints{}
-	mi := &file_warren_v1_session_proto_msgTypes[80]
+	mi := &file_warren_v1_session_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6205,7 +6283,7 @@ func (x *Endpoints) String() string {
 func (*Endpoints) ProtoMessage() {}
 
 func (x *Endpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[80]
+	mi := &file_warren_v1_session_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6218,7 +6296,7 @@ func (x *Endpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoints.ProtoReflect.Descriptor instead.
 func (*Endpoints) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{80}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Endpoints) GetVersion() uint64 {
@@ -6270,6 +6348,20 @@ func (x *Endpoints) GetRemovedTasks() []string {
 	return nil
 }
 
+func (x *Endpoints) GetUnreachableNodes() []string {
+	if x != nil {
+		return x.UnreachableNodes
+	}
+	return nil
+}
+
+func (x *Endpoints) GetIsolated() bool {
+	if x != nil {
+		return x.Isolated
+	}
+	return false
+}
+
 // Where a service can be reached, independent of its tasks.
 type ServiceFront struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -6308,7 +6400,7 @@ type ServiceFront struct {
 
 func (x *ServiceFront) Reset() {
 	*x = ServiceFront{}
-	mi := &file_warren_v1_session_proto_msgTypes[81]
+	mi := &file_warren_v1_session_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6320,7 +6412,7 @@ func (x *ServiceFront) String() string {
 func (*ServiceFront) ProtoMessage() {}
 
 func (x *ServiceFront) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[81]
+	mi := &file_warren_v1_session_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6333,7 +6425,7 @@ func (x *ServiceFront) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceFront.ProtoReflect.Descriptor instead.
 func (*ServiceFront) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{81}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ServiceFront) GetServiceId() string {
@@ -6431,7 +6523,7 @@ type RevisionShare struct {
 
 func (x *RevisionShare) Reset() {
 	*x = RevisionShare{}
-	mi := &file_warren_v1_session_proto_msgTypes[82]
+	mi := &file_warren_v1_session_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6443,7 +6535,7 @@ func (x *RevisionShare) String() string {
 func (*RevisionShare) ProtoMessage() {}
 
 func (x *RevisionShare) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[82]
+	mi := &file_warren_v1_session_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6456,7 +6548,7 @@ func (x *RevisionShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevisionShare.ProtoReflect.Descriptor instead.
 func (*RevisionShare) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{82}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RevisionShare) GetRevision() uint64 {
@@ -6505,7 +6597,7 @@ type TaskEndpoint struct {
 
 func (x *TaskEndpoint) Reset() {
 	*x = TaskEndpoint{}
-	mi := &file_warren_v1_session_proto_msgTypes[83]
+	mi := &file_warren_v1_session_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6517,7 +6609,7 @@ func (x *TaskEndpoint) String() string {
 func (*TaskEndpoint) ProtoMessage() {}
 
 func (x *TaskEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[83]
+	mi := &file_warren_v1_session_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6530,7 +6622,7 @@ func (x *TaskEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskEndpoint.ProtoReflect.Descriptor instead.
 func (*TaskEndpoint) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{83}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *TaskEndpoint) GetTaskId() string {
@@ -6627,7 +6719,7 @@ type EndpointsInForce struct {
 
 func (x *EndpointsInForce) Reset() {
 	*x = EndpointsInForce{}
-	mi := &file_warren_v1_session_proto_msgTypes[84]
+	mi := &file_warren_v1_session_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6639,7 +6731,7 @@ func (x *EndpointsInForce) String() string {
 func (*EndpointsInForce) ProtoMessage() {}
 
 func (x *EndpointsInForce) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_session_proto_msgTypes[84]
+	mi := &file_warren_v1_session_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6652,7 +6744,7 @@ func (x *EndpointsInForce) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointsInForce.ProtoReflect.Descriptor instead.
 func (*EndpointsInForce) Descriptor() ([]byte, []int) {
-	return file_warren_v1_session_proto_rawDescGZIP(), []int{84}
+	return file_warren_v1_session_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *EndpointsInForce) GetVersion() uint64 {
@@ -6720,12 +6812,20 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\vheld_images\x18\x05 \x01(\bR\n" +
 	"heldImages\x12#\n" +
 	"\rwatched_nodes\x18\x06 \x01(\bR\fwatchedNodes\x12%\n" +
-	"\x0erequest_counts\x18\a \x01(\bR\rrequestCounts\"Z\n" +
+	"\x0erequest_counts\x18\a \x01(\bR\rrequestCounts\"\x8a\x01\n" +
 	"\tHeartbeat\x125\n" +
 	"\binterval\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x16\n" +
-	"\x06answer\x18\x02 \x01(\bR\x06answer\"F\n" +
+	"\x06answer\x18\x02 \x01(\bR\x06answer\x12.\n" +
+	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\x8b\x01\n" +
 	"\fWatchedNodes\x126\n" +
-	"\x05nodes\x18\x01 \x03(\v2\x16.warren.v1.WatchedNodeB\b\xbaH\x05\x92\x01\x02\x10\x10R\x05nodes\"G\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x16.warren.v1.WatchedNodeB\b\xbaH\x05\x92\x01\x02\x10\x10R\x05nodes\x12C\n" +
+	"\n" +
+	"unanswered\x18\x02 \x03(\v2\x19.warren.v1.UnansweredNodeB\b\xbaH\x05\x92\x01\x02\x10\x10R\n" +
+	"unanswered\"Q\n" +
+	"\x0eUnansweredNode\x12 \n" +
+	"\anode_id\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18@R\x06nodeId\x12\x1d\n" +
+	"\n" +
+	"no_session\x18\x02 \x01(\bR\tnoSession\"G\n" +
 	"\vWatchedNode\x12 \n" +
 	"\anode_id\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18@R\x06nodeId\x12\x16\n" +
 	"\x06silent\x18\x02 \x01(\bR\x06silent\"#\n" +
@@ -7117,7 +7217,7 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\rkeeps_clients\x18\b \x01(\bR\fkeepsClients\x12\x1c\n" +
 	"\taddresses\x18\t \x03(\tR\taddresses\x12*\n" +
 	"\x11public_ipv6_range\x18\n" +
-	" \x01(\tR\x0fpublicIpv6Range\"\x81\x02\n" +
+	" \x01(\tR\x0fpublicIpv6Range\"\xca\x02\n" +
 	"\tEndpoints\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x12\n" +
 	"\x04full\x18\x02 \x01(\bR\x04full\x12\x12\n" +
@@ -7125,7 +7225,9 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\bservices\x18\x04 \x03(\v2\x17.warren.v1.ServiceFrontR\bservices\x12)\n" +
 	"\x10removed_services\x18\x05 \x03(\tR\x0fremovedServices\x12-\n" +
 	"\x05tasks\x18\x06 \x03(\v2\x17.warren.v1.TaskEndpointR\x05tasks\x12#\n" +
-	"\rremoved_tasks\x18\a \x03(\tR\fremovedTasks\"\xaa\x04\n" +
+	"\rremoved_tasks\x18\a \x03(\tR\fremovedTasks\x12+\n" +
+	"\x11unreachable_nodes\x18\b \x03(\tR\x10unreachableNodes\x12\x1a\n" +
+	"\bisolated\x18\t \x01(\bR\bisolated\"\xaa\x04\n" +
 	"\fServiceFront\x12\x1d\n" +
 	"\n" +
 	"service_id\x18\x01 \x01(\tR\tserviceId\x12!\n" +
@@ -7194,7 +7296,7 @@ func file_warren_v1_session_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_session_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_warren_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
+var file_warren_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 89)
 var file_warren_v1_session_proto_goTypes = []any{
 	(BlobFailure)(0),                 // 0: warren.v1.BlobFailure
 	(*AttendRequest)(nil),            // 1: warren.v1.AttendRequest
@@ -7203,272 +7305,275 @@ var file_warren_v1_session_proto_goTypes = []any{
 	(*Welcome)(nil),                  // 4: warren.v1.Welcome
 	(*Heartbeat)(nil),                // 5: warren.v1.Heartbeat
 	(*WatchedNodes)(nil),             // 6: warren.v1.WatchedNodes
-	(*WatchedNode)(nil),              // 7: warren.v1.WatchedNode
-	(*Goodbye)(nil),                  // 8: warren.v1.Goodbye
-	(*StatusReport)(nil),             // 9: warren.v1.StatusReport
-	(*TaskReport)(nil),               // 10: warren.v1.TaskReport
-	(*Assignments)(nil),              // 11: warren.v1.Assignments
-	(*Assignment)(nil),               // 12: warren.v1.Assignment
-	(*KeptOutput)(nil),               // 13: warren.v1.KeptOutput
-	(*KeptService)(nil),              // 14: warren.v1.KeptService
-	(*RemovedServices)(nil),          // 15: warren.v1.RemovedServices
-	(*HeldImages)(nil),               // 16: warren.v1.HeldImages
-	(*MissingImage)(nil),             // 17: warren.v1.MissingImage
-	(*HeldImage)(nil),                // 18: warren.v1.HeldImage
-	(*KeepImages)(nil),               // 19: warren.v1.KeepImages
-	(*KeepImage)(nil),                // 20: warren.v1.KeepImage
-	(*LocateImageRequest)(nil),       // 21: warren.v1.LocateImageRequest
-	(*LocateStart)(nil),              // 22: warren.v1.LocateStart
-	(*LocateBlob)(nil),               // 23: warren.v1.LocateBlob
-	(*BlobProgress)(nil),             // 24: warren.v1.BlobProgress
-	(*BlobOffset)(nil),               // 25: warren.v1.BlobOffset
-	(*BlobReceived)(nil),             // 26: warren.v1.BlobReceived
-	(*LocateImageResponse)(nil),      // 27: warren.v1.LocateImageResponse
-	(*BlobSource)(nil),               // 28: warren.v1.BlobSource
-	(*VolumeReport)(nil),             // 29: warren.v1.VolumeReport
-	(*DeleteVolumes)(nil),            // 30: warren.v1.DeleteVolumes
-	(*GetRegistryLoginRequest)(nil),  // 31: warren.v1.GetRegistryLoginRequest
-	(*GetRegistryLoginResponse)(nil), // 32: warren.v1.GetRegistryLoginResponse
-	(*SecretValues)(nil),             // 33: warren.v1.SecretValues
-	(*SecretValue)(nil),              // 34: warren.v1.SecretValue
-	(*SharedFiles)(nil),              // 35: warren.v1.SharedFiles
-	(*PutSharedFileRequest)(nil),     // 36: warren.v1.PutSharedFileRequest
-	(*PutSharedFileResponse)(nil),    // 37: warren.v1.PutSharedFileResponse
-	(*OpenStream)(nil),               // 38: warren.v1.OpenStream
-	(*TryTaskPurpose)(nil),           // 39: warren.v1.TryTaskPurpose
-	(*CheckBlobsPurpose)(nil),        // 40: warren.v1.CheckBlobsPurpose
-	(*ReadBlobPurpose)(nil),          // 41: warren.v1.ReadBlobPurpose
-	(*WriteBlobPurpose)(nil),         // 42: warren.v1.WriteBlobPurpose
-	(*StoreManifestPurpose)(nil),     // 43: warren.v1.StoreManifestPurpose
-	(*ExecPurpose)(nil),              // 44: warren.v1.ExecPurpose
-	(*AttachPurpose)(nil),            // 45: warren.v1.AttachPurpose
-	(*ReadFilesPurpose)(nil),         // 46: warren.v1.ReadFilesPurpose
-	(*WriteFilesPurpose)(nil),        // 47: warren.v1.WriteFilesPurpose
-	(*ForwardPurpose)(nil),           // 48: warren.v1.ForwardPurpose
-	(*FindPathsPurpose)(nil),         // 49: warren.v1.FindPathsPurpose
-	(*VolumeSizesPurpose)(nil),       // 50: warren.v1.VolumeSizesPurpose
-	(*ReadVolumePurpose)(nil),        // 51: warren.v1.ReadVolumePurpose
-	(*WriteVolumePurpose)(nil),       // 52: warren.v1.WriteVolumePurpose
-	(*PeersPurpose)(nil),             // 53: warren.v1.PeersPurpose
-	(*PingPurpose)(nil),              // 54: warren.v1.PingPurpose
-	(*UsagePurpose)(nil),             // 55: warren.v1.UsagePurpose
-	(*DiskPurpose)(nil),              // 56: warren.v1.DiskPurpose
-	(*PrunePurpose)(nil),             // 57: warren.v1.PrunePurpose
-	(*LogsPurpose)(nil),              // 58: warren.v1.LogsPurpose
-	(*CertificatesPurpose)(nil),      // 59: warren.v1.CertificatesPurpose
-	(*RenewCertificatePurpose)(nil),  // 60: warren.v1.RenewCertificatePurpose
-	(*UpgradePurpose)(nil),           // 61: warren.v1.UpgradePurpose
-	(*CloseStream)(nil),              // 62: warren.v1.CloseStream
-	(*RelayRequest)(nil),             // 63: warren.v1.RelayRequest
-	(*BlobData)(nil),                 // 64: warren.v1.BlobData
-	(*BlobList)(nil),                 // 65: warren.v1.BlobList
-	(*StoredManifest)(nil),           // 66: warren.v1.StoredManifest
-	(*FilesData)(nil),                // 67: warren.v1.FilesData
-	(*PortData)(nil),                 // 68: warren.v1.PortData
-	(*MissingPaths)(nil),             // 69: warren.v1.MissingPaths
-	(*VolumeSizes)(nil),              // 70: warren.v1.VolumeSizes
-	(*VolumeSize)(nil),               // 71: warren.v1.VolumeSize
-	(*VolumeData)(nil),               // 72: warren.v1.VolumeData
-	(*LogBatch)(nil),                 // 73: warren.v1.LogBatch
-	(*RelayResponse)(nil),            // 74: warren.v1.RelayResponse
-	(*Directory)(nil),                // 75: warren.v1.Directory
-	(*PeerList)(nil),                 // 76: warren.v1.PeerList
-	(*PingList)(nil),                 // 77: warren.v1.PingList
-	(*NetworkConfig)(nil),            // 78: warren.v1.NetworkConfig
-	(*Peers)(nil),                    // 79: warren.v1.Peers
-	(*Peer)(nil),                     // 80: warren.v1.Peer
-	(*Endpoints)(nil),                // 81: warren.v1.Endpoints
-	(*ServiceFront)(nil),             // 82: warren.v1.ServiceFront
-	(*RevisionShare)(nil),            // 83: warren.v1.RevisionShare
-	(*TaskEndpoint)(nil),             // 84: warren.v1.TaskEndpoint
-	(*EndpointsInForce)(nil),         // 85: warren.v1.EndpointsInForce
-	nil,                              // 86: warren.v1.Assignment.SecretVersionsEntry
-	nil,                              // 87: warren.v1.Assignment.VolumesEntry
-	nil,                              // 88: warren.v1.Assignment.ServiceLabelsEntry
-	(*NodeFacts)(nil),                // 89: warren.v1.NodeFacts
-	(*OverlayStatus)(nil),            // 90: warren.v1.OverlayStatus
-	(*RequestCounts)(nil),            // 91: warren.v1.RequestCounts
-	(*durationpb.Duration)(nil),      // 92: google.protobuf.Duration
-	(*TaskStatus)(nil),               // 93: warren.v1.TaskStatus
-	(*Task)(nil),                     // 94: warren.v1.Task
-	(*TaskSpec)(nil),                 // 95: warren.v1.TaskSpec
-	(*StepProgress)(nil),             // 96: warren.v1.StepProgress
-	(*timestamppb.Timestamp)(nil),    // 97: google.protobuf.Timestamp
-	(*Reason)(nil),                   // 98: warren.v1.Reason
-	(*Volume)(nil),                   // 99: warren.v1.Volume
-	(*SharedFile)(nil),               // 100: warren.v1.SharedFile
-	(*IngressSettings)(nil),          // 101: warren.v1.IngressSettings
-	(*ExecStart)(nil),                // 102: warren.v1.ExecStart
-	(*AttachStart)(nil),              // 103: warren.v1.AttachStart
-	(*CopyToStart)(nil),              // 104: warren.v1.CopyToStart
-	(*ForwardStart)(nil),             // 105: warren.v1.ForwardStart
-	(*LogSelection)(nil),             // 106: warren.v1.LogSelection
-	(*UpgradeNodeRequest)(nil),       // 107: warren.v1.UpgradeNodeRequest
-	(*NodeUsage)(nil),                // 108: warren.v1.NodeUsage
-	(*NodeDisk)(nil),                 // 109: warren.v1.NodeDisk
-	(*PrunedImages)(nil),             // 110: warren.v1.PrunedImages
-	(*ProgramOutput)(nil),            // 111: warren.v1.ProgramOutput
-	(*CertificateStates)(nil),        // 112: warren.v1.CertificateStates
-	(*UpgradeNodeResponse)(nil),      // 113: warren.v1.UpgradeNodeResponse
-	(*ImageBlob)(nil),                // 114: warren.v1.ImageBlob
-	(BackupConsistency)(0),           // 115: warren.v1.BackupConsistency
-	(*LogLine)(nil),                  // 116: warren.v1.LogLine
-	(*ProgramInput)(nil),             // 117: warren.v1.ProgramInput
-	(SecretsOnNodes)(0),              // 118: warren.v1.SecretsOnNodes
-	(*OverlayPeer)(nil),              // 119: warren.v1.OverlayPeer
-	(*Ping)(nil),                     // 120: warren.v1.Ping
-	(*PublishedPort)(nil),            // 121: warren.v1.PublishedPort
-	(*NetworkAttachment)(nil),        // 122: warren.v1.NetworkAttachment
-	(*PortSpec)(nil),                 // 123: warren.v1.PortSpec
-	(*Route)(nil),                    // 124: warren.v1.Route
-	(*RevisionPorts)(nil),            // 125: warren.v1.RevisionPorts
-	(*ComparedRollout)(nil),          // 126: warren.v1.ComparedRollout
-	(*TaskPort)(nil),                 // 127: warren.v1.TaskPort
+	(*UnansweredNode)(nil),           // 7: warren.v1.UnansweredNode
+	(*WatchedNode)(nil),              // 8: warren.v1.WatchedNode
+	(*Goodbye)(nil),                  // 9: warren.v1.Goodbye
+	(*StatusReport)(nil),             // 10: warren.v1.StatusReport
+	(*TaskReport)(nil),               // 11: warren.v1.TaskReport
+	(*Assignments)(nil),              // 12: warren.v1.Assignments
+	(*Assignment)(nil),               // 13: warren.v1.Assignment
+	(*KeptOutput)(nil),               // 14: warren.v1.KeptOutput
+	(*KeptService)(nil),              // 15: warren.v1.KeptService
+	(*RemovedServices)(nil),          // 16: warren.v1.RemovedServices
+	(*HeldImages)(nil),               // 17: warren.v1.HeldImages
+	(*MissingImage)(nil),             // 18: warren.v1.MissingImage
+	(*HeldImage)(nil),                // 19: warren.v1.HeldImage
+	(*KeepImages)(nil),               // 20: warren.v1.KeepImages
+	(*KeepImage)(nil),                // 21: warren.v1.KeepImage
+	(*LocateImageRequest)(nil),       // 22: warren.v1.LocateImageRequest
+	(*LocateStart)(nil),              // 23: warren.v1.LocateStart
+	(*LocateBlob)(nil),               // 24: warren.v1.LocateBlob
+	(*BlobProgress)(nil),             // 25: warren.v1.BlobProgress
+	(*BlobOffset)(nil),               // 26: warren.v1.BlobOffset
+	(*BlobReceived)(nil),             // 27: warren.v1.BlobReceived
+	(*LocateImageResponse)(nil),      // 28: warren.v1.LocateImageResponse
+	(*BlobSource)(nil),               // 29: warren.v1.BlobSource
+	(*VolumeReport)(nil),             // 30: warren.v1.VolumeReport
+	(*DeleteVolumes)(nil),            // 31: warren.v1.DeleteVolumes
+	(*GetRegistryLoginRequest)(nil),  // 32: warren.v1.GetRegistryLoginRequest
+	(*GetRegistryLoginResponse)(nil), // 33: warren.v1.GetRegistryLoginResponse
+	(*SecretValues)(nil),             // 34: warren.v1.SecretValues
+	(*SecretValue)(nil),              // 35: warren.v1.SecretValue
+	(*SharedFiles)(nil),              // 36: warren.v1.SharedFiles
+	(*PutSharedFileRequest)(nil),     // 37: warren.v1.PutSharedFileRequest
+	(*PutSharedFileResponse)(nil),    // 38: warren.v1.PutSharedFileResponse
+	(*OpenStream)(nil),               // 39: warren.v1.OpenStream
+	(*TryTaskPurpose)(nil),           // 40: warren.v1.TryTaskPurpose
+	(*CheckBlobsPurpose)(nil),        // 41: warren.v1.CheckBlobsPurpose
+	(*ReadBlobPurpose)(nil),          // 42: warren.v1.ReadBlobPurpose
+	(*WriteBlobPurpose)(nil),         // 43: warren.v1.WriteBlobPurpose
+	(*StoreManifestPurpose)(nil),     // 44: warren.v1.StoreManifestPurpose
+	(*ExecPurpose)(nil),              // 45: warren.v1.ExecPurpose
+	(*AttachPurpose)(nil),            // 46: warren.v1.AttachPurpose
+	(*ReadFilesPurpose)(nil),         // 47: warren.v1.ReadFilesPurpose
+	(*WriteFilesPurpose)(nil),        // 48: warren.v1.WriteFilesPurpose
+	(*ForwardPurpose)(nil),           // 49: warren.v1.ForwardPurpose
+	(*FindPathsPurpose)(nil),         // 50: warren.v1.FindPathsPurpose
+	(*VolumeSizesPurpose)(nil),       // 51: warren.v1.VolumeSizesPurpose
+	(*ReadVolumePurpose)(nil),        // 52: warren.v1.ReadVolumePurpose
+	(*WriteVolumePurpose)(nil),       // 53: warren.v1.WriteVolumePurpose
+	(*PeersPurpose)(nil),             // 54: warren.v1.PeersPurpose
+	(*PingPurpose)(nil),              // 55: warren.v1.PingPurpose
+	(*UsagePurpose)(nil),             // 56: warren.v1.UsagePurpose
+	(*DiskPurpose)(nil),              // 57: warren.v1.DiskPurpose
+	(*PrunePurpose)(nil),             // 58: warren.v1.PrunePurpose
+	(*LogsPurpose)(nil),              // 59: warren.v1.LogsPurpose
+	(*CertificatesPurpose)(nil),      // 60: warren.v1.CertificatesPurpose
+	(*RenewCertificatePurpose)(nil),  // 61: warren.v1.RenewCertificatePurpose
+	(*UpgradePurpose)(nil),           // 62: warren.v1.UpgradePurpose
+	(*CloseStream)(nil),              // 63: warren.v1.CloseStream
+	(*RelayRequest)(nil),             // 64: warren.v1.RelayRequest
+	(*BlobData)(nil),                 // 65: warren.v1.BlobData
+	(*BlobList)(nil),                 // 66: warren.v1.BlobList
+	(*StoredManifest)(nil),           // 67: warren.v1.StoredManifest
+	(*FilesData)(nil),                // 68: warren.v1.FilesData
+	(*PortData)(nil),                 // 69: warren.v1.PortData
+	(*MissingPaths)(nil),             // 70: warren.v1.MissingPaths
+	(*VolumeSizes)(nil),              // 71: warren.v1.VolumeSizes
+	(*VolumeSize)(nil),               // 72: warren.v1.VolumeSize
+	(*VolumeData)(nil),               // 73: warren.v1.VolumeData
+	(*LogBatch)(nil),                 // 74: warren.v1.LogBatch
+	(*RelayResponse)(nil),            // 75: warren.v1.RelayResponse
+	(*Directory)(nil),                // 76: warren.v1.Directory
+	(*PeerList)(nil),                 // 77: warren.v1.PeerList
+	(*PingList)(nil),                 // 78: warren.v1.PingList
+	(*NetworkConfig)(nil),            // 79: warren.v1.NetworkConfig
+	(*Peers)(nil),                    // 80: warren.v1.Peers
+	(*Peer)(nil),                     // 81: warren.v1.Peer
+	(*Endpoints)(nil),                // 82: warren.v1.Endpoints
+	(*ServiceFront)(nil),             // 83: warren.v1.ServiceFront
+	(*RevisionShare)(nil),            // 84: warren.v1.RevisionShare
+	(*TaskEndpoint)(nil),             // 85: warren.v1.TaskEndpoint
+	(*EndpointsInForce)(nil),         // 86: warren.v1.EndpointsInForce
+	nil,                              // 87: warren.v1.Assignment.SecretVersionsEntry
+	nil,                              // 88: warren.v1.Assignment.VolumesEntry
+	nil,                              // 89: warren.v1.Assignment.ServiceLabelsEntry
+	(*NodeFacts)(nil),                // 90: warren.v1.NodeFacts
+	(*OverlayStatus)(nil),            // 91: warren.v1.OverlayStatus
+	(*RequestCounts)(nil),            // 92: warren.v1.RequestCounts
+	(*durationpb.Duration)(nil),      // 93: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),    // 94: google.protobuf.Timestamp
+	(*TaskStatus)(nil),               // 95: warren.v1.TaskStatus
+	(*Task)(nil),                     // 96: warren.v1.Task
+	(*TaskSpec)(nil),                 // 97: warren.v1.TaskSpec
+	(*StepProgress)(nil),             // 98: warren.v1.StepProgress
+	(*Reason)(nil),                   // 99: warren.v1.Reason
+	(*Volume)(nil),                   // 100: warren.v1.Volume
+	(*SharedFile)(nil),               // 101: warren.v1.SharedFile
+	(*IngressSettings)(nil),          // 102: warren.v1.IngressSettings
+	(*ExecStart)(nil),                // 103: warren.v1.ExecStart
+	(*AttachStart)(nil),              // 104: warren.v1.AttachStart
+	(*CopyToStart)(nil),              // 105: warren.v1.CopyToStart
+	(*ForwardStart)(nil),             // 106: warren.v1.ForwardStart
+	(*LogSelection)(nil),             // 107: warren.v1.LogSelection
+	(*UpgradeNodeRequest)(nil),       // 108: warren.v1.UpgradeNodeRequest
+	(*NodeUsage)(nil),                // 109: warren.v1.NodeUsage
+	(*NodeDisk)(nil),                 // 110: warren.v1.NodeDisk
+	(*PrunedImages)(nil),             // 111: warren.v1.PrunedImages
+	(*ProgramOutput)(nil),            // 112: warren.v1.ProgramOutput
+	(*CertificateStates)(nil),        // 113: warren.v1.CertificateStates
+	(*UpgradeNodeResponse)(nil),      // 114: warren.v1.UpgradeNodeResponse
+	(*ImageBlob)(nil),                // 115: warren.v1.ImageBlob
+	(BackupConsistency)(0),           // 116: warren.v1.BackupConsistency
+	(*LogLine)(nil),                  // 117: warren.v1.LogLine
+	(*ProgramInput)(nil),             // 118: warren.v1.ProgramInput
+	(SecretsOnNodes)(0),              // 119: warren.v1.SecretsOnNodes
+	(*OverlayPeer)(nil),              // 120: warren.v1.OverlayPeer
+	(*Ping)(nil),                     // 121: warren.v1.Ping
+	(*PublishedPort)(nil),            // 122: warren.v1.PublishedPort
+	(*NetworkAttachment)(nil),        // 123: warren.v1.NetworkAttachment
+	(*PortSpec)(nil),                 // 124: warren.v1.PortSpec
+	(*Route)(nil),                    // 125: warren.v1.Route
+	(*RevisionPorts)(nil),            // 126: warren.v1.RevisionPorts
+	(*ComparedRollout)(nil),          // 127: warren.v1.ComparedRollout
+	(*TaskPort)(nil),                 // 128: warren.v1.TaskPort
 }
 var file_warren_v1_session_proto_depIdxs = []int32{
 	3,   // 0: warren.v1.AttendRequest.hello:type_name -> warren.v1.Hello
 	5,   // 1: warren.v1.AttendRequest.heartbeat:type_name -> warren.v1.Heartbeat
-	9,   // 2: warren.v1.AttendRequest.report:type_name -> warren.v1.StatusReport
-	89,  // 3: warren.v1.AttendRequest.facts:type_name -> warren.v1.NodeFacts
-	8,   // 4: warren.v1.AttendRequest.goodbye:type_name -> warren.v1.Goodbye
-	90,  // 5: warren.v1.AttendRequest.overlay:type_name -> warren.v1.OverlayStatus
-	85,  // 6: warren.v1.AttendRequest.in_force:type_name -> warren.v1.EndpointsInForce
-	29,  // 7: warren.v1.AttendRequest.volumes:type_name -> warren.v1.VolumeReport
-	13,  // 8: warren.v1.AttendRequest.kept_output:type_name -> warren.v1.KeptOutput
-	16,  // 9: warren.v1.AttendRequest.held_images:type_name -> warren.v1.HeldImages
+	10,  // 2: warren.v1.AttendRequest.report:type_name -> warren.v1.StatusReport
+	90,  // 3: warren.v1.AttendRequest.facts:type_name -> warren.v1.NodeFacts
+	9,   // 4: warren.v1.AttendRequest.goodbye:type_name -> warren.v1.Goodbye
+	91,  // 5: warren.v1.AttendRequest.overlay:type_name -> warren.v1.OverlayStatus
+	86,  // 6: warren.v1.AttendRequest.in_force:type_name -> warren.v1.EndpointsInForce
+	30,  // 7: warren.v1.AttendRequest.volumes:type_name -> warren.v1.VolumeReport
+	14,  // 8: warren.v1.AttendRequest.kept_output:type_name -> warren.v1.KeptOutput
+	17,  // 9: warren.v1.AttendRequest.held_images:type_name -> warren.v1.HeldImages
 	6,   // 10: warren.v1.AttendRequest.watched_nodes:type_name -> warren.v1.WatchedNodes
-	91,  // 11: warren.v1.AttendRequest.requests:type_name -> warren.v1.RequestCounts
+	92,  // 11: warren.v1.AttendRequest.requests:type_name -> warren.v1.RequestCounts
 	4,   // 12: warren.v1.AttendResponse.welcome:type_name -> warren.v1.Welcome
 	5,   // 13: warren.v1.AttendResponse.heartbeat:type_name -> warren.v1.Heartbeat
-	11,  // 14: warren.v1.AttendResponse.assignments:type_name -> warren.v1.Assignments
-	38,  // 15: warren.v1.AttendResponse.open_stream:type_name -> warren.v1.OpenStream
-	62,  // 16: warren.v1.AttendResponse.close_stream:type_name -> warren.v1.CloseStream
-	75,  // 17: warren.v1.AttendResponse.directory:type_name -> warren.v1.Directory
-	78,  // 18: warren.v1.AttendResponse.network:type_name -> warren.v1.NetworkConfig
-	79,  // 19: warren.v1.AttendResponse.peers:type_name -> warren.v1.Peers
-	81,  // 20: warren.v1.AttendResponse.endpoints:type_name -> warren.v1.Endpoints
-	33,  // 21: warren.v1.AttendResponse.secrets:type_name -> warren.v1.SecretValues
-	30,  // 22: warren.v1.AttendResponse.delete_volumes:type_name -> warren.v1.DeleteVolumes
-	35,  // 23: warren.v1.AttendResponse.shared_files:type_name -> warren.v1.SharedFiles
-	15,  // 24: warren.v1.AttendResponse.removed_services:type_name -> warren.v1.RemovedServices
-	19,  // 25: warren.v1.AttendResponse.keep_images:type_name -> warren.v1.KeepImages
-	89,  // 26: warren.v1.Hello.facts:type_name -> warren.v1.NodeFacts
-	92,  // 27: warren.v1.Welcome.heartbeat_interval:type_name -> google.protobuf.Duration
-	92,  // 28: warren.v1.Heartbeat.interval:type_name -> google.protobuf.Duration
-	7,   // 29: warren.v1.WatchedNodes.nodes:type_name -> warren.v1.WatchedNode
-	10,  // 30: warren.v1.StatusReport.tasks:type_name -> warren.v1.TaskReport
-	93,  // 31: warren.v1.TaskReport.status:type_name -> warren.v1.TaskStatus
-	12,  // 32: warren.v1.Assignments.tasks:type_name -> warren.v1.Assignment
-	94,  // 33: warren.v1.Assignment.task:type_name -> warren.v1.Task
-	95,  // 34: warren.v1.Assignment.spec:type_name -> warren.v1.TaskSpec
-	86,  // 35: warren.v1.Assignment.secret_versions:type_name -> warren.v1.Assignment.SecretVersionsEntry
-	87,  // 36: warren.v1.Assignment.volumes:type_name -> warren.v1.Assignment.VolumesEntry
-	88,  // 37: warren.v1.Assignment.service_labels:type_name -> warren.v1.Assignment.ServiceLabelsEntry
-	96,  // 38: warren.v1.Assignment.steps:type_name -> warren.v1.StepProgress
-	14,  // 39: warren.v1.KeptOutput.services:type_name -> warren.v1.KeptService
-	97,  // 40: warren.v1.KeptService.removed_at:type_name -> google.protobuf.Timestamp
-	18,  // 41: warren.v1.HeldImages.images:type_name -> warren.v1.HeldImage
-	17,  // 42: warren.v1.HeldImages.missing:type_name -> warren.v1.MissingImage
-	98,  // 43: warren.v1.MissingImage.reason:type_name -> warren.v1.Reason
-	20,  // 44: warren.v1.KeepImages.images:type_name -> warren.v1.KeepImage
-	22,  // 45: warren.v1.LocateImageRequest.start:type_name -> warren.v1.LocateStart
-	23,  // 46: warren.v1.LocateImageRequest.locate:type_name -> warren.v1.LocateBlob
-	24,  // 47: warren.v1.LocateImageRequest.progress:type_name -> warren.v1.BlobProgress
-	26,  // 48: warren.v1.LocateImageRequest.received:type_name -> warren.v1.BlobReceived
-	0,   // 49: warren.v1.LocateBlob.failure:type_name -> warren.v1.BlobFailure
-	25,  // 50: warren.v1.BlobProgress.blobs:type_name -> warren.v1.BlobOffset
-	28,  // 51: warren.v1.LocateImageResponse.source:type_name -> warren.v1.BlobSource
-	99,  // 52: warren.v1.VolumeReport.volumes:type_name -> warren.v1.Volume
-	34,  // 53: warren.v1.SecretValues.values:type_name -> warren.v1.SecretValue
-	100, // 54: warren.v1.SharedFiles.files:type_name -> warren.v1.SharedFile
-	101, // 55: warren.v1.SharedFiles.settings:type_name -> warren.v1.IngressSettings
-	58,  // 56: warren.v1.OpenStream.logs:type_name -> warren.v1.LogsPurpose
-	53,  // 57: warren.v1.OpenStream.peers:type_name -> warren.v1.PeersPurpose
-	54,  // 58: warren.v1.OpenStream.ping:type_name -> warren.v1.PingPurpose
-	55,  // 59: warren.v1.OpenStream.usage:type_name -> warren.v1.UsagePurpose
-	56,  // 60: warren.v1.OpenStream.disk:type_name -> warren.v1.DiskPurpose
-	57,  // 61: warren.v1.OpenStream.prune:type_name -> warren.v1.PrunePurpose
-	50,  // 62: warren.v1.OpenStream.volume_sizes:type_name -> warren.v1.VolumeSizesPurpose
-	51,  // 63: warren.v1.OpenStream.read_volume:type_name -> warren.v1.ReadVolumePurpose
-	52,  // 64: warren.v1.OpenStream.write_volume:type_name -> warren.v1.WriteVolumePurpose
-	49,  // 65: warren.v1.OpenStream.find_paths:type_name -> warren.v1.FindPathsPurpose
-	44,  // 66: warren.v1.OpenStream.exec:type_name -> warren.v1.ExecPurpose
-	45,  // 67: warren.v1.OpenStream.attach:type_name -> warren.v1.AttachPurpose
-	46,  // 68: warren.v1.OpenStream.read_files:type_name -> warren.v1.ReadFilesPurpose
-	47,  // 69: warren.v1.OpenStream.write_files:type_name -> warren.v1.WriteFilesPurpose
-	48,  // 70: warren.v1.OpenStream.forward:type_name -> warren.v1.ForwardPurpose
-	59,  // 71: warren.v1.OpenStream.certificates:type_name -> warren.v1.CertificatesPurpose
-	60,  // 72: warren.v1.OpenStream.renew_certificate:type_name -> warren.v1.RenewCertificatePurpose
-	61,  // 73: warren.v1.OpenStream.upgrade:type_name -> warren.v1.UpgradePurpose
-	40,  // 74: warren.v1.OpenStream.check_blobs:type_name -> warren.v1.CheckBlobsPurpose
-	41,  // 75: warren.v1.OpenStream.read_blob:type_name -> warren.v1.ReadBlobPurpose
-	42,  // 76: warren.v1.OpenStream.write_blob:type_name -> warren.v1.WriteBlobPurpose
-	43,  // 77: warren.v1.OpenStream.store_manifest:type_name -> warren.v1.StoreManifestPurpose
-	39,  // 78: warren.v1.OpenStream.try_task:type_name -> warren.v1.TryTaskPurpose
-	12,  // 79: warren.v1.TryTaskPurpose.assignment:type_name -> warren.v1.Assignment
-	102, // 80: warren.v1.ExecPurpose.start:type_name -> warren.v1.ExecStart
-	103, // 81: warren.v1.AttachPurpose.start:type_name -> warren.v1.AttachStart
-	104, // 82: warren.v1.WriteFilesPurpose.start:type_name -> warren.v1.CopyToStart
-	105, // 83: warren.v1.ForwardPurpose.start:type_name -> warren.v1.ForwardStart
-	99,  // 84: warren.v1.WriteVolumePurpose.volume:type_name -> warren.v1.Volume
-	92,  // 85: warren.v1.UsagePurpose.interval:type_name -> google.protobuf.Duration
-	106, // 86: warren.v1.LogsPurpose.selection:type_name -> warren.v1.LogSelection
-	107, // 87: warren.v1.UpgradePurpose.request:type_name -> warren.v1.UpgradeNodeRequest
-	73,  // 88: warren.v1.RelayRequest.logs:type_name -> warren.v1.LogBatch
-	76,  // 89: warren.v1.RelayRequest.peers:type_name -> warren.v1.PeerList
-	77,  // 90: warren.v1.RelayRequest.pings:type_name -> warren.v1.PingList
-	108, // 91: warren.v1.RelayRequest.usage:type_name -> warren.v1.NodeUsage
-	109, // 92: warren.v1.RelayRequest.disk:type_name -> warren.v1.NodeDisk
-	110, // 93: warren.v1.RelayRequest.pruned:type_name -> warren.v1.PrunedImages
-	70,  // 94: warren.v1.RelayRequest.volume_sizes:type_name -> warren.v1.VolumeSizes
-	72,  // 95: warren.v1.RelayRequest.volume_data:type_name -> warren.v1.VolumeData
-	69,  // 96: warren.v1.RelayRequest.missing_paths:type_name -> warren.v1.MissingPaths
-	111, // 97: warren.v1.RelayRequest.program:type_name -> warren.v1.ProgramOutput
-	67,  // 98: warren.v1.RelayRequest.files:type_name -> warren.v1.FilesData
-	68,  // 99: warren.v1.RelayRequest.port:type_name -> warren.v1.PortData
-	112, // 100: warren.v1.RelayRequest.certificates:type_name -> warren.v1.CertificateStates
-	113, // 101: warren.v1.RelayRequest.upgrade:type_name -> warren.v1.UpgradeNodeResponse
-	64,  // 102: warren.v1.RelayRequest.blob:type_name -> warren.v1.BlobData
-	65,  // 103: warren.v1.RelayRequest.blobs:type_name -> warren.v1.BlobList
-	66,  // 104: warren.v1.RelayRequest.stored_manifest:type_name -> warren.v1.StoredManifest
-	114, // 105: warren.v1.BlobList.blobs:type_name -> warren.v1.ImageBlob
-	114, // 106: warren.v1.StoredManifest.blobs:type_name -> warren.v1.ImageBlob
-	71,  // 107: warren.v1.VolumeSizes.volumes:type_name -> warren.v1.VolumeSize
-	115, // 108: warren.v1.VolumeData.consistency:type_name -> warren.v1.BackupConsistency
-	116, // 109: warren.v1.LogBatch.lines:type_name -> warren.v1.LogLine
-	117, // 110: warren.v1.RelayResponse.input:type_name -> warren.v1.ProgramInput
-	118, // 111: warren.v1.Directory.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
-	119, // 112: warren.v1.PeerList.peers:type_name -> warren.v1.OverlayPeer
-	120, // 113: warren.v1.PingList.pings:type_name -> warren.v1.Ping
-	92,  // 114: warren.v1.NetworkConfig.key_life:type_name -> google.protobuf.Duration
-	80,  // 115: warren.v1.Peers.peers:type_name -> warren.v1.Peer
-	82,  // 116: warren.v1.Endpoints.services:type_name -> warren.v1.ServiceFront
-	84,  // 117: warren.v1.Endpoints.tasks:type_name -> warren.v1.TaskEndpoint
-	121, // 118: warren.v1.ServiceFront.ports:type_name -> warren.v1.PublishedPort
-	122, // 119: warren.v1.ServiceFront.networks:type_name -> warren.v1.NetworkAttachment
-	83,  // 120: warren.v1.ServiceFront.shares:type_name -> warren.v1.RevisionShare
-	123, // 121: warren.v1.ServiceFront.host_ports:type_name -> warren.v1.PortSpec
-	121, // 122: warren.v1.ServiceFront.address_ports:type_name -> warren.v1.PublishedPort
-	124, // 123: warren.v1.ServiceFront.routes:type_name -> warren.v1.Route
-	125, // 124: warren.v1.ServiceFront.revision_ports:type_name -> warren.v1.RevisionPorts
-	126, // 125: warren.v1.ServiceFront.compared:type_name -> warren.v1.ComparedRollout
-	127, // 126: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
-	99,  // 127: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
-	1,   // 128: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
-	63,  // 129: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
-	31,  // 130: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
-	21,  // 131: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
-	36,  // 132: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
-	2,   // 133: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
-	74,  // 134: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
-	32,  // 135: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
-	27,  // 136: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
-	37,  // 137: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
-	133, // [133:138] is the sub-list for method output_type
-	128, // [128:133] is the sub-list for method input_type
-	128, // [128:128] is the sub-list for extension type_name
-	128, // [128:128] is the sub-list for extension extendee
-	0,   // [0:128] is the sub-list for field type_name
+	12,  // 14: warren.v1.AttendResponse.assignments:type_name -> warren.v1.Assignments
+	39,  // 15: warren.v1.AttendResponse.open_stream:type_name -> warren.v1.OpenStream
+	63,  // 16: warren.v1.AttendResponse.close_stream:type_name -> warren.v1.CloseStream
+	76,  // 17: warren.v1.AttendResponse.directory:type_name -> warren.v1.Directory
+	79,  // 18: warren.v1.AttendResponse.network:type_name -> warren.v1.NetworkConfig
+	80,  // 19: warren.v1.AttendResponse.peers:type_name -> warren.v1.Peers
+	82,  // 20: warren.v1.AttendResponse.endpoints:type_name -> warren.v1.Endpoints
+	34,  // 21: warren.v1.AttendResponse.secrets:type_name -> warren.v1.SecretValues
+	31,  // 22: warren.v1.AttendResponse.delete_volumes:type_name -> warren.v1.DeleteVolumes
+	36,  // 23: warren.v1.AttendResponse.shared_files:type_name -> warren.v1.SharedFiles
+	16,  // 24: warren.v1.AttendResponse.removed_services:type_name -> warren.v1.RemovedServices
+	20,  // 25: warren.v1.AttendResponse.keep_images:type_name -> warren.v1.KeepImages
+	90,  // 26: warren.v1.Hello.facts:type_name -> warren.v1.NodeFacts
+	93,  // 27: warren.v1.Welcome.heartbeat_interval:type_name -> google.protobuf.Duration
+	93,  // 28: warren.v1.Heartbeat.interval:type_name -> google.protobuf.Duration
+	94,  // 29: warren.v1.Heartbeat.time:type_name -> google.protobuf.Timestamp
+	8,   // 30: warren.v1.WatchedNodes.nodes:type_name -> warren.v1.WatchedNode
+	7,   // 31: warren.v1.WatchedNodes.unanswered:type_name -> warren.v1.UnansweredNode
+	11,  // 32: warren.v1.StatusReport.tasks:type_name -> warren.v1.TaskReport
+	95,  // 33: warren.v1.TaskReport.status:type_name -> warren.v1.TaskStatus
+	13,  // 34: warren.v1.Assignments.tasks:type_name -> warren.v1.Assignment
+	96,  // 35: warren.v1.Assignment.task:type_name -> warren.v1.Task
+	97,  // 36: warren.v1.Assignment.spec:type_name -> warren.v1.TaskSpec
+	87,  // 37: warren.v1.Assignment.secret_versions:type_name -> warren.v1.Assignment.SecretVersionsEntry
+	88,  // 38: warren.v1.Assignment.volumes:type_name -> warren.v1.Assignment.VolumesEntry
+	89,  // 39: warren.v1.Assignment.service_labels:type_name -> warren.v1.Assignment.ServiceLabelsEntry
+	98,  // 40: warren.v1.Assignment.steps:type_name -> warren.v1.StepProgress
+	15,  // 41: warren.v1.KeptOutput.services:type_name -> warren.v1.KeptService
+	94,  // 42: warren.v1.KeptService.removed_at:type_name -> google.protobuf.Timestamp
+	19,  // 43: warren.v1.HeldImages.images:type_name -> warren.v1.HeldImage
+	18,  // 44: warren.v1.HeldImages.missing:type_name -> warren.v1.MissingImage
+	99,  // 45: warren.v1.MissingImage.reason:type_name -> warren.v1.Reason
+	21,  // 46: warren.v1.KeepImages.images:type_name -> warren.v1.KeepImage
+	23,  // 47: warren.v1.LocateImageRequest.start:type_name -> warren.v1.LocateStart
+	24,  // 48: warren.v1.LocateImageRequest.locate:type_name -> warren.v1.LocateBlob
+	25,  // 49: warren.v1.LocateImageRequest.progress:type_name -> warren.v1.BlobProgress
+	27,  // 50: warren.v1.LocateImageRequest.received:type_name -> warren.v1.BlobReceived
+	0,   // 51: warren.v1.LocateBlob.failure:type_name -> warren.v1.BlobFailure
+	26,  // 52: warren.v1.BlobProgress.blobs:type_name -> warren.v1.BlobOffset
+	29,  // 53: warren.v1.LocateImageResponse.source:type_name -> warren.v1.BlobSource
+	100, // 54: warren.v1.VolumeReport.volumes:type_name -> warren.v1.Volume
+	35,  // 55: warren.v1.SecretValues.values:type_name -> warren.v1.SecretValue
+	101, // 56: warren.v1.SharedFiles.files:type_name -> warren.v1.SharedFile
+	102, // 57: warren.v1.SharedFiles.settings:type_name -> warren.v1.IngressSettings
+	59,  // 58: warren.v1.OpenStream.logs:type_name -> warren.v1.LogsPurpose
+	54,  // 59: warren.v1.OpenStream.peers:type_name -> warren.v1.PeersPurpose
+	55,  // 60: warren.v1.OpenStream.ping:type_name -> warren.v1.PingPurpose
+	56,  // 61: warren.v1.OpenStream.usage:type_name -> warren.v1.UsagePurpose
+	57,  // 62: warren.v1.OpenStream.disk:type_name -> warren.v1.DiskPurpose
+	58,  // 63: warren.v1.OpenStream.prune:type_name -> warren.v1.PrunePurpose
+	51,  // 64: warren.v1.OpenStream.volume_sizes:type_name -> warren.v1.VolumeSizesPurpose
+	52,  // 65: warren.v1.OpenStream.read_volume:type_name -> warren.v1.ReadVolumePurpose
+	53,  // 66: warren.v1.OpenStream.write_volume:type_name -> warren.v1.WriteVolumePurpose
+	50,  // 67: warren.v1.OpenStream.find_paths:type_name -> warren.v1.FindPathsPurpose
+	45,  // 68: warren.v1.OpenStream.exec:type_name -> warren.v1.ExecPurpose
+	46,  // 69: warren.v1.OpenStream.attach:type_name -> warren.v1.AttachPurpose
+	47,  // 70: warren.v1.OpenStream.read_files:type_name -> warren.v1.ReadFilesPurpose
+	48,  // 71: warren.v1.OpenStream.write_files:type_name -> warren.v1.WriteFilesPurpose
+	49,  // 72: warren.v1.OpenStream.forward:type_name -> warren.v1.ForwardPurpose
+	60,  // 73: warren.v1.OpenStream.certificates:type_name -> warren.v1.CertificatesPurpose
+	61,  // 74: warren.v1.OpenStream.renew_certificate:type_name -> warren.v1.RenewCertificatePurpose
+	62,  // 75: warren.v1.OpenStream.upgrade:type_name -> warren.v1.UpgradePurpose
+	41,  // 76: warren.v1.OpenStream.check_blobs:type_name -> warren.v1.CheckBlobsPurpose
+	42,  // 77: warren.v1.OpenStream.read_blob:type_name -> warren.v1.ReadBlobPurpose
+	43,  // 78: warren.v1.OpenStream.write_blob:type_name -> warren.v1.WriteBlobPurpose
+	44,  // 79: warren.v1.OpenStream.store_manifest:type_name -> warren.v1.StoreManifestPurpose
+	40,  // 80: warren.v1.OpenStream.try_task:type_name -> warren.v1.TryTaskPurpose
+	13,  // 81: warren.v1.TryTaskPurpose.assignment:type_name -> warren.v1.Assignment
+	103, // 82: warren.v1.ExecPurpose.start:type_name -> warren.v1.ExecStart
+	104, // 83: warren.v1.AttachPurpose.start:type_name -> warren.v1.AttachStart
+	105, // 84: warren.v1.WriteFilesPurpose.start:type_name -> warren.v1.CopyToStart
+	106, // 85: warren.v1.ForwardPurpose.start:type_name -> warren.v1.ForwardStart
+	100, // 86: warren.v1.WriteVolumePurpose.volume:type_name -> warren.v1.Volume
+	93,  // 87: warren.v1.UsagePurpose.interval:type_name -> google.protobuf.Duration
+	107, // 88: warren.v1.LogsPurpose.selection:type_name -> warren.v1.LogSelection
+	108, // 89: warren.v1.UpgradePurpose.request:type_name -> warren.v1.UpgradeNodeRequest
+	74,  // 90: warren.v1.RelayRequest.logs:type_name -> warren.v1.LogBatch
+	77,  // 91: warren.v1.RelayRequest.peers:type_name -> warren.v1.PeerList
+	78,  // 92: warren.v1.RelayRequest.pings:type_name -> warren.v1.PingList
+	109, // 93: warren.v1.RelayRequest.usage:type_name -> warren.v1.NodeUsage
+	110, // 94: warren.v1.RelayRequest.disk:type_name -> warren.v1.NodeDisk
+	111, // 95: warren.v1.RelayRequest.pruned:type_name -> warren.v1.PrunedImages
+	71,  // 96: warren.v1.RelayRequest.volume_sizes:type_name -> warren.v1.VolumeSizes
+	73,  // 97: warren.v1.RelayRequest.volume_data:type_name -> warren.v1.VolumeData
+	70,  // 98: warren.v1.RelayRequest.missing_paths:type_name -> warren.v1.MissingPaths
+	112, // 99: warren.v1.RelayRequest.program:type_name -> warren.v1.ProgramOutput
+	68,  // 100: warren.v1.RelayRequest.files:type_name -> warren.v1.FilesData
+	69,  // 101: warren.v1.RelayRequest.port:type_name -> warren.v1.PortData
+	113, // 102: warren.v1.RelayRequest.certificates:type_name -> warren.v1.CertificateStates
+	114, // 103: warren.v1.RelayRequest.upgrade:type_name -> warren.v1.UpgradeNodeResponse
+	65,  // 104: warren.v1.RelayRequest.blob:type_name -> warren.v1.BlobData
+	66,  // 105: warren.v1.RelayRequest.blobs:type_name -> warren.v1.BlobList
+	67,  // 106: warren.v1.RelayRequest.stored_manifest:type_name -> warren.v1.StoredManifest
+	115, // 107: warren.v1.BlobList.blobs:type_name -> warren.v1.ImageBlob
+	115, // 108: warren.v1.StoredManifest.blobs:type_name -> warren.v1.ImageBlob
+	72,  // 109: warren.v1.VolumeSizes.volumes:type_name -> warren.v1.VolumeSize
+	116, // 110: warren.v1.VolumeData.consistency:type_name -> warren.v1.BackupConsistency
+	117, // 111: warren.v1.LogBatch.lines:type_name -> warren.v1.LogLine
+	118, // 112: warren.v1.RelayResponse.input:type_name -> warren.v1.ProgramInput
+	119, // 113: warren.v1.Directory.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
+	120, // 114: warren.v1.PeerList.peers:type_name -> warren.v1.OverlayPeer
+	121, // 115: warren.v1.PingList.pings:type_name -> warren.v1.Ping
+	93,  // 116: warren.v1.NetworkConfig.key_life:type_name -> google.protobuf.Duration
+	81,  // 117: warren.v1.Peers.peers:type_name -> warren.v1.Peer
+	83,  // 118: warren.v1.Endpoints.services:type_name -> warren.v1.ServiceFront
+	85,  // 119: warren.v1.Endpoints.tasks:type_name -> warren.v1.TaskEndpoint
+	122, // 120: warren.v1.ServiceFront.ports:type_name -> warren.v1.PublishedPort
+	123, // 121: warren.v1.ServiceFront.networks:type_name -> warren.v1.NetworkAttachment
+	84,  // 122: warren.v1.ServiceFront.shares:type_name -> warren.v1.RevisionShare
+	124, // 123: warren.v1.ServiceFront.host_ports:type_name -> warren.v1.PortSpec
+	122, // 124: warren.v1.ServiceFront.address_ports:type_name -> warren.v1.PublishedPort
+	125, // 125: warren.v1.ServiceFront.routes:type_name -> warren.v1.Route
+	126, // 126: warren.v1.ServiceFront.revision_ports:type_name -> warren.v1.RevisionPorts
+	127, // 127: warren.v1.ServiceFront.compared:type_name -> warren.v1.ComparedRollout
+	128, // 128: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
+	100, // 129: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
+	1,   // 130: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
+	64,  // 131: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
+	32,  // 132: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
+	22,  // 133: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
+	37,  // 134: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
+	2,   // 135: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
+	75,  // 136: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
+	33,  // 137: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
+	28,  // 138: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
+	38,  // 139: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
+	135, // [135:140] is the sub-list for method output_type
+	130, // [130:135] is the sub-list for method input_type
+	130, // [130:130] is the sub-list for extension type_name
+	130, // [130:130] is the sub-list for extension extendee
+	0,   // [0:130] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_session_proto_init() }
@@ -7522,13 +7627,13 @@ func file_warren_v1_session_proto_init() {
 		(*AttendResponse_RemovedServices)(nil),
 		(*AttendResponse_KeepImages)(nil),
 	}
-	file_warren_v1_session_proto_msgTypes[20].OneofWrappers = []any{
+	file_warren_v1_session_proto_msgTypes[21].OneofWrappers = []any{
 		(*LocateImageRequest_Start)(nil),
 		(*LocateImageRequest_Locate)(nil),
 		(*LocateImageRequest_Progress)(nil),
 		(*LocateImageRequest_Received)(nil),
 	}
-	file_warren_v1_session_proto_msgTypes[37].OneofWrappers = []any{
+	file_warren_v1_session_proto_msgTypes[38].OneofWrappers = []any{
 		(*OpenStream_Logs)(nil),
 		(*OpenStream_Peers)(nil),
 		(*OpenStream_Ping)(nil),
@@ -7553,8 +7658,8 @@ func file_warren_v1_session_proto_init() {
 		(*OpenStream_StoreManifest)(nil),
 		(*OpenStream_TryTask)(nil),
 	}
-	file_warren_v1_session_proto_msgTypes[41].OneofWrappers = []any{}
-	file_warren_v1_session_proto_msgTypes[62].OneofWrappers = []any{
+	file_warren_v1_session_proto_msgTypes[42].OneofWrappers = []any{}
+	file_warren_v1_session_proto_msgTypes[63].OneofWrappers = []any{
 		(*RelayRequest_Logs)(nil),
 		(*RelayRequest_Error)(nil),
 		(*RelayRequest_Peers)(nil),
@@ -7581,7 +7686,7 @@ func file_warren_v1_session_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_session_proto_rawDesc), len(file_warren_v1_session_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   88,
+			NumMessages:   89,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

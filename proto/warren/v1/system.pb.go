@@ -278,7 +278,7 @@ type NodeUsage struct {
 	// With machines_only, or with by_service for one service, in the first sample: one sample for each
 	// minute of the last hour, oldest first. The agent loses them when it restarts.
 	History []*NodeUsage `protobuf:"bytes,9,rep,name=history,proto3" json:"history,omitempty"`
-	// Bytes in use on the disk with images and containers. 0 if containerd does not answer.
+	// Bytes in use on the fullest of the file systems to which the agent or containerd writes.
 	DiskBytes uint64 `protobuf:"varint,10,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
 	// The size of this disk in bytes.
 	TotalDiskBytes uint64 `protobuf:"varint,11,opt,name=total_disk_bytes,json=totalDiskBytes,proto3" json:"total_disk_bytes,omitempty"`
@@ -758,8 +758,10 @@ type NodeDisk struct {
 	// The part of output_bytes that is from tasks that do not exist any more. If the disk is almost full,
 	// the node deletes it.
 	KeptOutputBytes uint64 `protobuf:"varint,11,opt,name=kept_output_bytes,json=keptOutputBytes,proto3" json:"kept_output_bytes,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// All file systems to which the agent or containerd writes. Empty from agents of earlier versions.
+	FileSystems   []*NodeFileSystem `protobuf:"bytes,12,rep,name=file_systems,json=fileSystems,proto3" json:"file_systems,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeDisk) Reset() {
@@ -867,6 +869,13 @@ func (x *NodeDisk) GetKeptOutputBytes() uint64 {
 		return x.KeptOutputBytes
 	}
 	return 0
+}
+
+func (x *NodeDisk) GetFileSystems() []*NodeFileSystem {
+	if x != nil {
+		return x.FileSystems
+	}
+	return nil
 }
 
 // An image on a node.
@@ -1494,7 +1503,7 @@ var File_warren_v1_system_proto protoreflect.FileDescriptor
 
 const file_warren_v1_system_proto_rawDesc = "" +
 	"\n" +
-	"\x16warren/v1/system.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\"\xf0\x01\n" +
+	"\x16warren/v1/system.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/node.proto\"\xf0\x01\n" +
 	"\x11WatchUsageRequest\x12(\n" +
 	"\x05nodes\x18\x01 \x03(\tB\x12\xbaH\x0f\x92\x01\f\x10\x90N\"\ar\x05\x10\x01\x18\x80\x02R\x05nodes\x12\"\n" +
 	"\aservice\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\aservice\x12I\n" +
@@ -1555,7 +1564,7 @@ const file_warren_v1_system_proto_rawDesc = "" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1a\n" +
 	"\bhostname\x18\x03 \x01(\tR\bhostname\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\x12'\n" +
-	"\x04disk\x18\x05 \x01(\v2\x13.warren.v1.NodeDiskR\x04disk\"\xb0\x03\n" +
+	"\x04disk\x18\x05 \x01(\v2\x13.warren.v1.NodeDiskR\x04disk\"\xf8\x03\n" +
 	"\bNodeDisk\x12\x1f\n" +
 	"\vtotal_bytes\x18\x01 \x01(\x04R\n" +
 	"totalBytes\x12\x1d\n" +
@@ -1575,7 +1584,8 @@ const file_warren_v1_system_proto_rawDesc = "" +
 	"\n" +
 	"data_bytes\x18\n" +
 	" \x01(\x04R\tdataBytes\x12*\n" +
-	"\x11kept_output_bytes\x18\v \x01(\x04R\x0fkeptOutputBytes\"\xd0\x01\n" +
+	"\x11kept_output_bytes\x18\v \x01(\x04R\x0fkeptOutputBytes\x12F\n" +
+	"\ffile_systems\x18\f \x03(\v2\x19.warren.v1.NodeFileSystemB\b\xbaH\x05\x92\x01\x02\x10\x10R\vfileSystems\"\xd0\x01\n" +
 	"\vStoredImage\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x14\n" +
@@ -1677,6 +1687,7 @@ var file_warren_v1_system_proto_goTypes = []any{
 	(*PackageVersion)(nil),        // 17: warren.v1.PackageVersion
 	(*durationpb.Duration)(nil),   // 18: google.protobuf.Duration
 	(*timestamppb.Timestamp)(nil), // 19: google.protobuf.Timestamp
+	(*NodeFileSystem)(nil),        // 20: warren.v1.NodeFileSystem
 }
 var file_warren_v1_system_proto_depIdxs = []int32{
 	18, // 0: warren.v1.WatchUsageRequest.interval:type_name -> google.protobuf.Duration
@@ -1687,26 +1698,27 @@ var file_warren_v1_system_proto_depIdxs = []int32{
 	4,  // 5: warren.v1.NodeUsage.services:type_name -> warren.v1.ServiceUsage
 	8,  // 6: warren.v1.GetDiskUsageResponse.disk:type_name -> warren.v1.NodeDisk
 	9,  // 7: warren.v1.NodeDisk.images:type_name -> warren.v1.StoredImage
-	19, // 8: warren.v1.StoredImage.unused_since:type_name -> google.protobuf.Timestamp
-	12, // 9: warren.v1.PruneImagesResponse.pruned:type_name -> warren.v1.PrunedImages
-	9,  // 10: warren.v1.PrunedImages.images:type_name -> warren.v1.StoredImage
-	0,  // 11: warren.v1.UpgradeNodeRequest.step:type_name -> warren.v1.UpgradeStep
-	15, // 12: warren.v1.UpgradeNodeResponse.software:type_name -> warren.v1.NodeSoftware
-	16, // 13: warren.v1.NodeSoftware.packages:type_name -> warren.v1.NodePackage
-	17, // 14: warren.v1.NodePackage.versions:type_name -> warren.v1.PackageVersion
-	1,  // 15: warren.v1.SystemService.WatchUsage:input_type -> warren.v1.WatchUsageRequest
-	6,  // 16: warren.v1.SystemService.GetDiskUsage:input_type -> warren.v1.GetDiskUsageRequest
-	10, // 17: warren.v1.SystemService.PruneImages:input_type -> warren.v1.PruneImagesRequest
-	13, // 18: warren.v1.SystemService.UpgradeNode:input_type -> warren.v1.UpgradeNodeRequest
-	2,  // 19: warren.v1.SystemService.WatchUsage:output_type -> warren.v1.WatchUsageResponse
-	7,  // 20: warren.v1.SystemService.GetDiskUsage:output_type -> warren.v1.GetDiskUsageResponse
-	11, // 21: warren.v1.SystemService.PruneImages:output_type -> warren.v1.PruneImagesResponse
-	14, // 22: warren.v1.SystemService.UpgradeNode:output_type -> warren.v1.UpgradeNodeResponse
-	19, // [19:23] is the sub-list for method output_type
-	15, // [15:19] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	20, // 8: warren.v1.NodeDisk.file_systems:type_name -> warren.v1.NodeFileSystem
+	19, // 9: warren.v1.StoredImage.unused_since:type_name -> google.protobuf.Timestamp
+	12, // 10: warren.v1.PruneImagesResponse.pruned:type_name -> warren.v1.PrunedImages
+	9,  // 11: warren.v1.PrunedImages.images:type_name -> warren.v1.StoredImage
+	0,  // 12: warren.v1.UpgradeNodeRequest.step:type_name -> warren.v1.UpgradeStep
+	15, // 13: warren.v1.UpgradeNodeResponse.software:type_name -> warren.v1.NodeSoftware
+	16, // 14: warren.v1.NodeSoftware.packages:type_name -> warren.v1.NodePackage
+	17, // 15: warren.v1.NodePackage.versions:type_name -> warren.v1.PackageVersion
+	1,  // 16: warren.v1.SystemService.WatchUsage:input_type -> warren.v1.WatchUsageRequest
+	6,  // 17: warren.v1.SystemService.GetDiskUsage:input_type -> warren.v1.GetDiskUsageRequest
+	10, // 18: warren.v1.SystemService.PruneImages:input_type -> warren.v1.PruneImagesRequest
+	13, // 19: warren.v1.SystemService.UpgradeNode:input_type -> warren.v1.UpgradeNodeRequest
+	2,  // 20: warren.v1.SystemService.WatchUsage:output_type -> warren.v1.WatchUsageResponse
+	7,  // 21: warren.v1.SystemService.GetDiskUsage:output_type -> warren.v1.GetDiskUsageResponse
+	11, // 22: warren.v1.SystemService.PruneImages:output_type -> warren.v1.PruneImagesResponse
+	14, // 23: warren.v1.SystemService.UpgradeNode:output_type -> warren.v1.UpgradeNodeResponse
+	20, // [20:24] is the sub-list for method output_type
+	16, // [16:20] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_system_proto_init() }
@@ -1715,6 +1727,7 @@ func file_warren_v1_system_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_node_proto_init()
 	file_warren_v1_system_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

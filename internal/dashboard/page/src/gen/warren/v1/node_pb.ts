@@ -23,7 +23,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/node.proto.
  */
 export const file_warren_v1_node: GenFile = /*@__PURE__*/
-  fileDesc("ChR3YXJyZW4vdjEvbm9kZS5wcm90bxIJd2FycmVuLnYxIvgBCgROb2RlEh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRIhCgRzcGVjGAIgASgLMhMud2FycmVuLnYxLk5vZGVTcGVjEiUKBnN0YXR1cxgDIAEoCzIVLndhcnJlbi52MS5Ob2RlU3RhdHVzEiMKBWZhY3RzGAQgASgLMhQud2FycmVuLnYxLk5vZGVGYWN0cxInCgduZXR3b3JrGAUgASgLMhYud2FycmVuLnYxLk5vZGVOZXR3b3JrEhQKDHdyaXR0ZW5fb3ZlchgGIAEoBBISCgp3cml0dGVuX2J5GAcgASgJEg8KB21hbmFnZXIYCCABKAgimQIKCE5vZGVTcGVjEi8KBmxhYmVscxgBIAMoCzIfLndhcnJlbi52MS5Ob2RlU3BlYy5MYWJlbHNFbnRyeRIxCgxhdmFpbGFiaWxpdHkYAiABKA4yGy53YXJyZW4udjEuTm9kZUF2YWlsYWJpbGl0eRIaChJ3aXJlZ3VhcmRfZW5kcG9pbnQYAyABKAkSFgoOa2V5X2dlbmVyYXRpb24YBCABKAQSMgoOZHJhaW5fZGVhZGxpbmUYBSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhIKCmlwdjZfcmFuZ2UYBiABKAkaLQoLTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASL8AgoKTm9kZVN0YXR1cxIjCgVzdGF0ZRgBIAEoDjIULndhcnJlbi52MS5Ob2RlU3RhdGUSKQoFc2luY2UYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg8KB21lc3NhZ2UYAyABKAkSDAoEYWRkchgEIAEoCRIOCgZpc3N1ZXIYBSABKAkSOgoWY2VydGlmaWNhdGVfZXhwaXJlc19hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASKQoHb3ZlcmxheRgHIAEoCzIYLndhcnJlbi52MS5PdmVybGF5U3RhdHVzEiEKBGNvcHkYCCABKAsyEy53YXJyZW4udjEuTm9kZUNvcHkSLAoIcmVjZWl2ZWQYCSABKAsyGi53YXJyZW4udjEuUmVjZWl2ZWRTZWNyZXRzEg8KB3N0b3BwZWQYCiABKAgSEwoLdW5yZWFjaGFibGUYCyABKAgSEQoJYW5zd2VyaW5nGAwgASgIImEKD1JlY2VpdmVkU2VjcmV0cxIqCgdzZWNyZXRzGAEgAygLMhkud2FycmVuLnYxLlJlY2VpdmVkU2VjcmV0EhUKCHdlYl9rZXlzGAIgASgESACIAQFCCwoJX3dlYl9rZXlzIi0KDlJlY2VpdmVkU2VjcmV0EgoKAmlkGAEgASgJEg8KB3ZlcnNpb24YAiABKAQiUgoITm9kZUNvcHkSDAoEYWRkchgBIAEoCRIQCghob3N0bmFtZRgCIAEoCRImCgJhdBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAiMgoLTm9kZVJlbW92ZWQSEgoKY2x1c3Rlcl9pZBgBIAEoCRIPCgdub2RlX2lkGAIgASgJIroECglOb2RlRmFjdHMSEAoIaG9zdG5hbWUYASABKAkSCgoCb3MYAiABKAkSDAoEYXJjaBgDIAEoCRIPCgdvc19uYW1lGAQgASgJEg4KBmtlcm5lbBgFIAEoCRIWCg5jZ3JvdXBfdmVyc2lvbhgGIAEoDRInCglyZXNvdXJjZXMYByABKAsyFC53YXJyZW4udjEuUmVzb3VyY2VzEhIKCmRpc2tfYnl0ZXMYCCABKAQSFwoPZGlza19mcmVlX2J5dGVzGAkgASgEEhUKDWFnZW50X3ZlcnNpb24YCiABKAkSGgoSY29udGFpbmVyZF92ZXJzaW9uGAsgASgJEhQKDHJ1bmNfdmVyc2lvbhgMIAEoCRIRCglhZGRyZXNzZXMYDSADKAkSPQoNZW5naW5lX2xhYmVscxgOIAMoCzImLndhcnJlbi52MS5Ob2RlRmFjdHMuRW5naW5lTGFiZWxzRW50cnkSDwoHdmFyaWFudBgPIAEoCRIpCghmZWF0dXJlcxgQIAMoDjIXLndhcnJlbi52MS5BZ2VudEZlYXR1cmUSEgoKbWFjaGluZV9pZBgRIAEoCRIXCg9pbmdyZXNzX3ZlcnNpb24YEiABKAkSOQoUb3ZlcmR1ZV9jZXJ0aWZpY2F0ZXMYEyADKAsyGy53YXJyZW4udjEuQ2VydGlmaWNhdGVTdGF0ZRozChFFbmdpbmVMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIsEBCglSZXNvdXJjZXMSEQoJbmFub19jcHVzGAEgASgDEhQKDG1lbW9yeV9ieXRlcxgCIAEoAxIMCgRwaWRzGAMgASgDEhkKEW1lbW9yeV9zd2FwX2J5dGVzGAQgASgDEjIKB2RldmljZXMYBSADKAsyIS53YXJyZW4udjEuUmVzb3VyY2VzLkRldmljZXNFbnRyeRouCgxEZXZpY2VzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgDOgI4ASJGChdNYXJrSW5ncmVzc05vZGVzUmVxdWVzdBIMCgRyZWZzGAEgAygJEg4KBnJlbW92ZRgCIAEoCBINCgVmb3JjZRgDIAEoCCI6ChhNYXJrSW5ncmVzc05vZGVzUmVzcG9uc2USHgoFbm9kZXMYASADKAsyDy53YXJyZW4udjEuTm9kZSIxChJSZXZva2VOb2Rlc1JlcXVlc3QSDAoEcmVmcxgBIAMoCRINCgVmb3JjZRgCIAEoCCL5AQoTUmV2b2tlTm9kZXNSZXNwb25zZRIeCgVub2RlcxgBIAMoCzIPLndhcnJlbi52MS5Ob2RlEhAKCG1hbmFnZXJzGAIgAygJEhQKDHdvcmtlcl90b2tlbhgDIAEoCBIQCgh3ZWJfa2V5cxgEIAEoCBITCgtpbnRlcm5hbF9jYRgFIAEoCBIUCgxhY21lX2VhYl9rZXkYBiABKAgSKQoHc2VjcmV0cxgHIAMoCzIYLndhcnJlbi52MS5FeHBvc2VkU2VjcmV0EhAKCHNlcnZpY2VzGAggAygJEg8KB3ZvbHVtZXMYCSADKAkSDwoHdW5rbm93bhgKIAMoCSKNAQoNRXhwb3NlZFNlY3JldBIjCgRraW5kGAEgASgOMhUud2FycmVuLnYxLlNlY3JldEtpbmQSDAoEbmFtZRgCIAEoCRIQCghzZXJ2aWNlcxgDIAMoCRIRCglzY2hlZHVsZXMYBCADKAkSDwoHZGVsZXRlZBgFIAEoCBITCgtjZXJ0aWZpY2F0ZRgGIAEoCCI5ChBMaXN0Tm9kZXNSZXF1ZXN0EhEKCXBhZ2Vfc2l6ZRgBIAEoDRISCgpwYWdlX3Rva2VuGAIgASgJIlEKEUxpc3ROb2Rlc1Jlc3BvbnNlEiMKBW5vZGVzGAEgAygLMhQud2FycmVuLnYxLk5vZGVFbnRyeRIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAkizwEKCU5vZGVFbnRyeRIdCgRub2RlGAEgASgLMg8ud2FycmVuLnYxLk5vZGUSDQoFdGFza3MYAiABKA0SJgoIcmVzZXJ2ZWQYAyABKAsyFC53YXJyZW4udjEuUmVzb3VyY2VzEhoKEndpcmVndWFyZF9lbmRwb2ludBgEIAEoCRInCgdpbmdyZXNzGAUgASgOMhYud2FycmVuLnYxLkluZ3Jlc3NNYXJrEicKCWNvbmRpdGlvbhgGIAEoCzIULndhcnJlbi52MS5Db25kaXRpb24iHQoOR2V0Tm9kZVJlcXVlc3QSCwoDcmVmGAEgASgJIjYKD0dldE5vZGVSZXNwb25zZRIjCgVlbnRyeRgBIAEoCzIULndhcnJlbi52MS5Ob2RlRW50cnkiIgoTR2V0Tm9kZVBlZXJzUmVxdWVzdBILCgNyZWYYASABKAkiPQoUR2V0Tm9kZVBlZXJzUmVzcG9uc2USJQoFcGVlcnMYASADKAsyFi53YXJyZW4udjEuT3ZlcmxheVBlZXIihQEKEVVwZGF0ZU5vZGVSZXF1ZXN0EgsKA3JlZhgBIAEoCRIhCgRzcGVjGAIgASgLMhMud2FycmVuLnYxLk5vZGVTcGVjEg8KB3ZlcnNpb24YAyABKAQSLwoMZHJhaW5fd2l0aGluGAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uIkUKElVwZGF0ZU5vZGVSZXNwb25zZRIdCgRub2RlGAEgASgLMg8ud2FycmVuLnYxLk5vZGUSEAoId2FybmluZ3MYAiADKAkiLwoRRGVsZXRlTm9kZVJlcXVlc3QSCwoDcmVmGAEgASgJEg0KBWZvcmNlGAIgASgIIkUKEkRlbGV0ZU5vZGVSZXNwb25zZRIdCgRub2RlGAEgASgLMg8ud2FycmVuLnYxLk5vZGUSEAoId2FybmluZ3MYAiADKAkqjQEKEE5vZGVBdmFpbGFiaWxpdHkSIQodTk9ERV9BVkFJTEFCSUxJVFlfVU5TUEVDSUZJRUQQABIcChhOT0RFX0FWQUlMQUJJTElUWV9BQ1RJVkUQARIbChdOT0RFX0FWQUlMQUJJTElUWV9QQVVTRRACEhsKF05PREVfQVZBSUxBQklMSVRZX0RSQUlOEAMqhwEKCU5vZGVTdGF0ZRIaChZOT0RFX1NUQVRFX1VOU1BFQ0lGSUVEEAASFAoQTk9ERV9TVEFURV9SRUFEWRABEhYKEk5PREVfU1RBVEVfVU5LTk9XThACEhsKF05PREVfU1RBVEVfRElTQ09OTkVDVEVEEAMSEwoPTk9ERV9TVEFURV9ET1dOEAQquQMKDEFnZW50RmVhdHVyZRIdChlBR0VOVF9GRUFUVVJFX1VOU1BFQ0lGSUVEEAASGQoVQUdFTlRfRkVBVFVSRV9TRUNSRVRTEAESGQoVQUdFTlRfRkVBVFVSRV9WT0xVTUVTEAISJAogQUdFTlRfRkVBVFVSRV9DT05UQUlORVJfU0VUVElOR1MQAxIWChJBR0VOVF9GRUFUVVJFX0VYRUMQBBIiCh5BR0VOVF9GRUFUVVJFX1JFUE9SVFNfREVMRVRJT04QBRIbChdBR0VOVF9GRUFUVVJFX1RFTVBMQVRFUxAGEhoKFkFHRU5UX0ZFQVRVUkVfVVBHUkFERVMQBxIdChlBR0VOVF9GRUFUVVJFX0xPR19EUklWRVJTEAgSGAoUQUdFTlRfRkVBVFVSRV9JTUFHRVMQCRIfChtBR0VOVF9GRUFUVVJFX0RPQ0tFUl9TT0NLRVQQChIcChhBR0VOVF9GRUFUVVJFX0hFTERfVEFTS1MQCxIXChNBR0VOVF9GRUFUVVJFX0hPT0tTEAwSKAokQUdFTlRfRkVBVFVSRV9ET0NLRVJfU09DS0VUX1JFQURfQUxMEA0qXwoLSW5ncmVzc01hcmsSHAoYSU5HUkVTU19NQVJLX1VOU1BFQ0lGSUVEEAASGAoUSU5HUkVTU19NQVJLX0FMTE9XRUQQARIYChRJTkdSRVNTX01BUktfUkVGVVNFRBACMv8ECgtOb2RlU2VydmljZRJUCglMaXN0Tm9kZXMSGy53YXJyZW4udjEuTGlzdE5vZGVzUmVxdWVzdBocLndhcnJlbi52MS5MaXN0Tm9kZXNSZXNwb25zZSIMkAIByqUZBQoDAQIDEk4KB0dldE5vZGUSGS53YXJyZW4udjEuR2V0Tm9kZVJlcXVlc3QaGi53YXJyZW4udjEuR2V0Tm9kZVJlc3BvbnNlIgyQAgHKpRkFCgMBAgMSXQoMR2V0Tm9kZVBlZXJzEh4ud2FycmVuLnYxLkdldE5vZGVQZWVyc1JlcXVlc3QaHy53YXJyZW4udjEuR2V0Tm9kZVBlZXJzUmVzcG9uc2UiDJACAcqlGQUKAwECAxJUCgpVcGRhdGVOb2RlEhwud2FycmVuLnYxLlVwZGF0ZU5vZGVSZXF1ZXN0Gh0ud2FycmVuLnYxLlVwZGF0ZU5vZGVSZXNwb25zZSIJyqUZBQoBAxgBEmYKEE1hcmtJbmdyZXNzTm9kZXMSIi53YXJyZW4udjEuTWFya0luZ3Jlc3NOb2Rlc1JlcXVlc3QaIy53YXJyZW4udjEuTWFya0luZ3Jlc3NOb2Rlc1Jlc3BvbnNlIgnKpRkFCgEDGAESVwoLUmV2b2tlTm9kZXMSHS53YXJyZW4udjEuUmV2b2tlTm9kZXNSZXF1ZXN0Gh4ud2FycmVuLnYxLlJldm9rZU5vZGVzUmVzcG9uc2UiCcqlGQUKAQMYARJUCgpEZWxldGVOb2RlEhwud2FycmVuLnYxLkRlbGV0ZU5vZGVSZXF1ZXN0Gh0ud2FycmVuLnYxLkRlbGV0ZU5vZGVSZXNwb25zZSIJyqUZBQoBAxgBQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_condition, file_warren_v1_meta, file_warren_v1_network, file_warren_v1_route, file_warren_v1_secret]);
+  fileDesc("ChR3YXJyZW4vdjEvbm9kZS5wcm90bxIJd2FycmVuLnYxIvgBCgROb2RlEh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRIhCgRzcGVjGAIgASgLMhMud2FycmVuLnYxLk5vZGVTcGVjEiUKBnN0YXR1cxgDIAEoCzIVLndhcnJlbi52MS5Ob2RlU3RhdHVzEiMKBWZhY3RzGAQgASgLMhQud2FycmVuLnYxLk5vZGVGYWN0cxInCgduZXR3b3JrGAUgASgLMhYud2FycmVuLnYxLk5vZGVOZXR3b3JrEhQKDHdyaXR0ZW5fb3ZlchgGIAEoBBISCgp3cml0dGVuX2J5GAcgASgJEg8KB21hbmFnZXIYCCABKAgimQIKCE5vZGVTcGVjEi8KBmxhYmVscxgBIAMoCzIfLndhcnJlbi52MS5Ob2RlU3BlYy5MYWJlbHNFbnRyeRIxCgxhdmFpbGFiaWxpdHkYAiABKA4yGy53YXJyZW4udjEuTm9kZUF2YWlsYWJpbGl0eRIaChJ3aXJlZ3VhcmRfZW5kcG9pbnQYAyABKAkSFgoOa2V5X2dlbmVyYXRpb24YBCABKAQSMgoOZHJhaW5fZGVhZGxpbmUYBSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhIKCmlwdjZfcmFuZ2UYBiABKAkaLQoLTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASKiAwoKTm9kZVN0YXR1cxIjCgVzdGF0ZRgBIAEoDjIULndhcnJlbi52MS5Ob2RlU3RhdGUSKQoFc2luY2UYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg8KB21lc3NhZ2UYAyABKAkSDAoEYWRkchgEIAEoCRIOCgZpc3N1ZXIYBSABKAkSOgoWY2VydGlmaWNhdGVfZXhwaXJlc19hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASKQoHb3ZlcmxheRgHIAEoCzIYLndhcnJlbi52MS5PdmVybGF5U3RhdHVzEiEKBGNvcHkYCCABKAsyEy53YXJyZW4udjEuTm9kZUNvcHkSLAoIcmVjZWl2ZWQYCSABKAsyGi53YXJyZW4udjEuUmVjZWl2ZWRTZWNyZXRzEg8KB3N0b3BwZWQYCiABKAgSEwoLdW5yZWFjaGFibGUYCyABKAgSEQoJYW5zd2VyaW5nGAwgASgIEiQKBmZhdWx0cxgNIAMoCzIULndhcnJlbi52MS5Ob2RlRmF1bHQi3AEKCU5vZGVGYXVsdBImCgRraW5kGAEgASgOMhgud2FycmVuLnYxLk5vZGVGYXVsdEtpbmQSKQoFc2luY2UYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhMKC21vdW50X3BvaW50GAMgASgJEi8KDGNsb2NrX29mZnNldBgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIRCglyZXBvcnRlcnMYBSADKAkSEQoJY29uZmlybWVkGAYgASgIEhAKCGlzb2xhdGVkGAcgASgIIp0BCg5Ob2RlRmlsZVN5c3RlbRITCgttb3VudF9wb2ludBgBIAEoCRIPCgdmb2xkZXJzGAIgAygJEhMKC3RvdGFsX2J5dGVzGAMgASgEEhIKCmZyZWVfYnl0ZXMYBCABKAQSFAoMdG90YWxfaW5vZGVzGAUgASgEEhMKC2ZyZWVfaW5vZGVzGAYgASgEEhEKCXJlYWRfb25seRgHIAEoCCJhCg9SZWNlaXZlZFNlY3JldHMSKgoHc2VjcmV0cxgBIAMoCzIZLndhcnJlbi52MS5SZWNlaXZlZFNlY3JldBIVCgh3ZWJfa2V5cxgCIAEoBEgAiAEBQgsKCV93ZWJfa2V5cyItCg5SZWNlaXZlZFNlY3JldBIKCgJpZBgBIAEoCRIPCgd2ZXJzaW9uGAIgASgEIlIKCE5vZGVDb3B5EgwKBGFkZHIYASABKAkSEAoIaG9zdG5hbWUYAiABKAkSJgoCYXQYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wIjIKC05vZGVSZW1vdmVkEhIKCmNsdXN0ZXJfaWQYASABKAkSDwoHbm9kZV9pZBgCIAEoCSKCBQoJTm9kZUZhY3RzEhAKCGhvc3RuYW1lGAEgASgJEgoKAm9zGAIgASgJEgwKBGFyY2gYAyABKAkSDwoHb3NfbmFtZRgEIAEoCRIOCgZrZXJuZWwYBSABKAkSFgoOY2dyb3VwX3ZlcnNpb24YBiABKA0SJwoJcmVzb3VyY2VzGAcgASgLMhQud2FycmVuLnYxLlJlc291cmNlcxISCgpkaXNrX2J5dGVzGAggASgEEhcKD2Rpc2tfZnJlZV9ieXRlcxgJIAEoBBIVCg1hZ2VudF92ZXJzaW9uGAogASgJEhoKEmNvbnRhaW5lcmRfdmVyc2lvbhgLIAEoCRIUCgxydW5jX3ZlcnNpb24YDCABKAkSEQoJYWRkcmVzc2VzGA0gAygJEj0KDWVuZ2luZV9sYWJlbHMYDiADKAsyJi53YXJyZW4udjEuTm9kZUZhY3RzLkVuZ2luZUxhYmVsc0VudHJ5Eg8KB3ZhcmlhbnQYDyABKAkSKQoIZmVhdHVyZXMYECADKA4yFy53YXJyZW4udjEuQWdlbnRGZWF0dXJlEhIKCm1hY2hpbmVfaWQYESABKAkSFwoPaW5ncmVzc192ZXJzaW9uGBIgASgJEjkKFG92ZXJkdWVfY2VydGlmaWNhdGVzGBMgAygLMhsud2FycmVuLnYxLkNlcnRpZmljYXRlU3RhdGUSLwoMZmlsZV9zeXN0ZW1zGBQgAygLMhkud2FycmVuLnYxLk5vZGVGaWxlU3lzdGVtEhUKDXJ1bnRpbWVfZXJyb3IYFSABKAkaMwoRRW5naW5lTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASLBAQoJUmVzb3VyY2VzEhEKCW5hbm9fY3B1cxgBIAEoAxIUCgxtZW1vcnlfYnl0ZXMYAiABKAMSDAoEcGlkcxgDIAEoAxIZChFtZW1vcnlfc3dhcF9ieXRlcxgEIAEoAxIyCgdkZXZpY2VzGAUgAygLMiEud2FycmVuLnYxLlJlc291cmNlcy5EZXZpY2VzRW50cnkaLgoMRGV2aWNlc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoAzoCOAEiRgoXTWFya0luZ3Jlc3NOb2Rlc1JlcXVlc3QSDAoEcmVmcxgBIAMoCRIOCgZyZW1vdmUYAiABKAgSDQoFZm9yY2UYAyABKAgiOgoYTWFya0luZ3Jlc3NOb2Rlc1Jlc3BvbnNlEh4KBW5vZGVzGAEgAygLMg8ud2FycmVuLnYxLk5vZGUiMQoSUmV2b2tlTm9kZXNSZXF1ZXN0EgwKBHJlZnMYASADKAkSDQoFZm9yY2UYAiABKAgi+QEKE1Jldm9rZU5vZGVzUmVzcG9uc2USHgoFbm9kZXMYASADKAsyDy53YXJyZW4udjEuTm9kZRIQCghtYW5hZ2VycxgCIAMoCRIUCgx3b3JrZXJfdG9rZW4YAyABKAgSEAoId2ViX2tleXMYBCABKAgSEwoLaW50ZXJuYWxfY2EYBSABKAgSFAoMYWNtZV9lYWJfa2V5GAYgASgIEikKB3NlY3JldHMYByADKAsyGC53YXJyZW4udjEuRXhwb3NlZFNlY3JldBIQCghzZXJ2aWNlcxgIIAMoCRIPCgd2b2x1bWVzGAkgAygJEg8KB3Vua25vd24YCiADKAkijQEKDUV4cG9zZWRTZWNyZXQSIwoEa2luZBgBIAEoDjIVLndhcnJlbi52MS5TZWNyZXRLaW5kEgwKBG5hbWUYAiABKAkSEAoIc2VydmljZXMYAyADKAkSEQoJc2NoZWR1bGVzGAQgAygJEg8KB2RlbGV0ZWQYBSABKAgSEwoLY2VydGlmaWNhdGUYBiABKAgiOQoQTGlzdE5vZGVzUmVxdWVzdBIRCglwYWdlX3NpemUYASABKA0SEgoKcGFnZV90b2tlbhgCIAEoCSJRChFMaXN0Tm9kZXNSZXNwb25zZRIjCgVub2RlcxgBIAMoCzIULndhcnJlbi52MS5Ob2RlRW50cnkSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJIs8BCglOb2RlRW50cnkSHQoEbm9kZRgBIAEoCzIPLndhcnJlbi52MS5Ob2RlEg0KBXRhc2tzGAIgASgNEiYKCHJlc2VydmVkGAMgASgLMhQud2FycmVuLnYxLlJlc291cmNlcxIaChJ3aXJlZ3VhcmRfZW5kcG9pbnQYBCABKAkSJwoHaW5ncmVzcxgFIAEoDjIWLndhcnJlbi52MS5JbmdyZXNzTWFyaxInCgljb25kaXRpb24YBiABKAsyFC53YXJyZW4udjEuQ29uZGl0aW9uIh0KDkdldE5vZGVSZXF1ZXN0EgsKA3JlZhgBIAEoCSI2Cg9HZXROb2RlUmVzcG9uc2USIwoFZW50cnkYASABKAsyFC53YXJyZW4udjEuTm9kZUVudHJ5IiIKE0dldE5vZGVQZWVyc1JlcXVlc3QSCwoDcmVmGAEgASgJIj0KFEdldE5vZGVQZWVyc1Jlc3BvbnNlEiUKBXBlZXJzGAEgAygLMhYud2FycmVuLnYxLk92ZXJsYXlQZWVyIoUBChFVcGRhdGVOb2RlUmVxdWVzdBILCgNyZWYYASABKAkSIQoEc3BlYxgCIAEoCzITLndhcnJlbi52MS5Ob2RlU3BlYxIPCgd2ZXJzaW9uGAMgASgEEi8KDGRyYWluX3dpdGhpbhgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbiJFChJVcGRhdGVOb2RlUmVzcG9uc2USHQoEbm9kZRgBIAEoCzIPLndhcnJlbi52MS5Ob2RlEhAKCHdhcm5pbmdzGAIgAygJIi8KEURlbGV0ZU5vZGVSZXF1ZXN0EgsKA3JlZhgBIAEoCRINCgVmb3JjZRgCIAEoCCJFChJEZWxldGVOb2RlUmVzcG9uc2USHQoEbm9kZRgBIAEoCzIPLndhcnJlbi52MS5Ob2RlEhAKCHdhcm5pbmdzGAIgAygJKo0BChBOb2RlQXZhaWxhYmlsaXR5EiEKHU5PREVfQVZBSUxBQklMSVRZX1VOU1BFQ0lGSUVEEAASHAoYTk9ERV9BVkFJTEFCSUxJVFlfQUNUSVZFEAESGwoXTk9ERV9BVkFJTEFCSUxJVFlfUEFVU0UQAhIbChdOT0RFX0FWQUlMQUJJTElUWV9EUkFJThADKtoBCg1Ob2RlRmF1bHRLaW5kEh8KG05PREVfRkFVTFRfS0lORF9VTlNQRUNJRklFRBAAEhsKF05PREVfRkFVTFRfS0lORF9SVU5USU1FEAESGwoXTk9ERV9GQVVMVF9LSU5EX09WRVJMQVkQAhIYChROT0RFX0ZBVUxUX0tJTkRfRElTSxADEhoKFk5PREVfRkFVTFRfS0lORF9JTk9ERVMQBBIdChlOT0RFX0ZBVUxUX0tJTkRfUkVBRF9PTkxZEAUSGQoVTk9ERV9GQVVMVF9LSU5EX0NMT0NLEAYqhwEKCU5vZGVTdGF0ZRIaChZOT0RFX1NUQVRFX1VOU1BFQ0lGSUVEEAASFAoQTk9ERV9TVEFURV9SRUFEWRABEhYKEk5PREVfU1RBVEVfVU5LTk9XThACEhsKF05PREVfU1RBVEVfRElTQ09OTkVDVEVEEAMSEwoPTk9ERV9TVEFURV9ET1dOEAQquQMKDEFnZW50RmVhdHVyZRIdChlBR0VOVF9GRUFUVVJFX1VOU1BFQ0lGSUVEEAASGQoVQUdFTlRfRkVBVFVSRV9TRUNSRVRTEAESGQoVQUdFTlRfRkVBVFVSRV9WT0xVTUVTEAISJAogQUdFTlRfRkVBVFVSRV9DT05UQUlORVJfU0VUVElOR1MQAxIWChJBR0VOVF9GRUFUVVJFX0VYRUMQBBIiCh5BR0VOVF9GRUFUVVJFX1JFUE9SVFNfREVMRVRJT04QBRIbChdBR0VOVF9GRUFUVVJFX1RFTVBMQVRFUxAGEhoKFkFHRU5UX0ZFQVRVUkVfVVBHUkFERVMQBxIdChlBR0VOVF9GRUFUVVJFX0xPR19EUklWRVJTEAgSGAoUQUdFTlRfRkVBVFVSRV9JTUFHRVMQCRIfChtBR0VOVF9GRUFUVVJFX0RPQ0tFUl9TT0NLRVQQChIcChhBR0VOVF9GRUFUVVJFX0hFTERfVEFTS1MQCxIXChNBR0VOVF9GRUFUVVJFX0hPT0tTEAwSKAokQUdFTlRfRkVBVFVSRV9ET0NLRVJfU09DS0VUX1JFQURfQUxMEA0qXwoLSW5ncmVzc01hcmsSHAoYSU5HUkVTU19NQVJLX1VOU1BFQ0lGSUVEEAASGAoUSU5HUkVTU19NQVJLX0FMTE9XRUQQARIYChRJTkdSRVNTX01BUktfUkVGVVNFRBACMv8ECgtOb2RlU2VydmljZRJUCglMaXN0Tm9kZXMSGy53YXJyZW4udjEuTGlzdE5vZGVzUmVxdWVzdBocLndhcnJlbi52MS5MaXN0Tm9kZXNSZXNwb25zZSIMkAIByqUZBQoDAQIDEk4KB0dldE5vZGUSGS53YXJyZW4udjEuR2V0Tm9kZVJlcXVlc3QaGi53YXJyZW4udjEuR2V0Tm9kZVJlc3BvbnNlIgyQAgHKpRkFCgMBAgMSXQoMR2V0Tm9kZVBlZXJzEh4ud2FycmVuLnYxLkdldE5vZGVQZWVyc1JlcXVlc3QaHy53YXJyZW4udjEuR2V0Tm9kZVBlZXJzUmVzcG9uc2UiDJACAcqlGQUKAwECAxJUCgpVcGRhdGVOb2RlEhwud2FycmVuLnYxLlVwZGF0ZU5vZGVSZXF1ZXN0Gh0ud2FycmVuLnYxLlVwZGF0ZU5vZGVSZXNwb25zZSIJyqUZBQoBAxgBEmYKEE1hcmtJbmdyZXNzTm9kZXMSIi53YXJyZW4udjEuTWFya0luZ3Jlc3NOb2Rlc1JlcXVlc3QaIy53YXJyZW4udjEuTWFya0luZ3Jlc3NOb2Rlc1Jlc3BvbnNlIgnKpRkFCgEDGAESVwoLUmV2b2tlTm9kZXMSHS53YXJyZW4udjEuUmV2b2tlTm9kZXNSZXF1ZXN0Gh4ud2FycmVuLnYxLlJldm9rZU5vZGVzUmVzcG9uc2UiCcqlGQUKAQMYARJUCgpEZWxldGVOb2RlEhwud2FycmVuLnYxLkRlbGV0ZU5vZGVSZXF1ZXN0Gh0ud2FycmVuLnYxLkRlbGV0ZU5vZGVSZXNwb25zZSIJyqUZBQoBAxgBQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_condition, file_warren_v1_meta, file_warren_v1_network, file_warren_v1_route, file_warren_v1_secret]);
 
 /**
  * A machine with an agent that has joined the cluster. The managers create it when the agent first
@@ -244,6 +244,14 @@ export type NodeStatus = Message<"warren.v1.NodeStatus"> & {
    * @generated from field: bool answering = 12;
    */
   answering: boolean;
+
+  /**
+   * What does not work on the machine, although its agent is connected. A node with a fault is the
+   * scheduler's last choice. While the node is not ready, these are its last known faults.
+   *
+   * @generated from field: repeated warren.v1.NodeFault faults = 13;
+   */
+  faults: NodeFault[];
 };
 
 /**
@@ -252,6 +260,126 @@ export type NodeStatus = Message<"warren.v1.NodeStatus"> & {
  */
 export const NodeStatusSchema: GenMessage<NodeStatus> = /*@__PURE__*/
   messageDesc(file_warren_v1_node, 2);
+
+/**
+ * Something that does not work on a node whose agent is connected.
+ *
+ * @generated from message warren.v1.NodeFault
+ */
+export type NodeFault = Message<"warren.v1.NodeFault"> & {
+  /**
+   * @generated from field: warren.v1.NodeFaultKind kind = 1;
+   */
+  kind: NodeFaultKind;
+
+  /**
+   * When the managers noticed the fault.
+   *
+   * @generated from field: google.protobuf.Timestamp since = 2;
+   */
+  since?: Timestamp | undefined;
+
+  /**
+   * For the faults of a file system: its mount point, as in NodeFacts.file_systems.
+   *
+   * @generated from field: string mount_point = 3;
+   */
+  mountPoint: string;
+
+  /**
+   * For NODE_FAULT_KIND_CLOCK: how far the node's clock is ahead. Negative if it is behind.
+   *
+   * @generated from field: google.protobuf.Duration clock_offset = 4;
+   */
+  clockOffset?: Duration | undefined;
+
+  /**
+   * For NODE_FAULT_KIND_OVERLAY: the hostnames of the nodes that get no answer from this node.
+   *
+   * @generated from field: repeated string reporters = 5;
+   */
+  reporters: string[];
+
+  /**
+   * For NODE_FAULT_KIND_OVERLAY: at least two nodes with a working overlay confirm the fault. Other
+   * nodes send connections to the node's tasks only if their service has no other task.
+   *
+   * @generated from field: bool confirmed = 6;
+   */
+  confirmed: boolean;
+
+  /**
+   * For NODE_FAULT_KIND_OVERLAY: the node gets no answer from other nodes either. It sends
+   * connections to its own tasks, for each service that has one there.
+   *
+   * @generated from field: bool isolated = 7;
+   */
+  isolated: boolean;
+};
+
+/**
+ * Describes the message warren.v1.NodeFault.
+ * Use `create(NodeFaultSchema)` to create a new message.
+ */
+export const NodeFaultSchema: GenMessage<NodeFault> = /*@__PURE__*/
+  messageDesc(file_warren_v1_node, 3);
+
+/**
+ * A file system to which the agent or containerd writes.
+ *
+ * @generated from message warren.v1.NodeFileSystem
+ */
+export type NodeFileSystem = Message<"warren.v1.NodeFileSystem"> & {
+  /**
+   * @generated from field: string mount_point = 1;
+   */
+  mountPoint: string;
+
+  /**
+   * The folders of the agent and of containerd on this file system, such as /var/lib/warren/agent.
+   *
+   * @generated from field: repeated string folders = 2;
+   */
+  folders: string[];
+
+  /**
+   * @generated from field: uint64 total_bytes = 3;
+   */
+  totalBytes: bigint;
+
+  /**
+   * The free space, without the part that is reserved for root.
+   *
+   * @generated from field: uint64 free_bytes = 4;
+   */
+  freeBytes: bigint;
+
+  /**
+   * 0 if the file system has no fixed number of inodes.
+   *
+   * @generated from field: uint64 total_inodes = 5;
+   */
+  totalInodes: bigint;
+
+  /**
+   * @generated from field: uint64 free_inodes = 6;
+   */
+  freeInodes: bigint;
+
+  /**
+   * The agent cannot write to it, for example because the kernel has found errors.
+   *
+   * @generated from field: bool read_only = 7;
+   */
+  readOnly: boolean;
+};
+
+/**
+ * Describes the message warren.v1.NodeFileSystem.
+ * Use `create(NodeFileSystemSchema)` to create a new message.
+ */
+export const NodeFileSystemSchema: GenMessage<NodeFileSystem> = /*@__PURE__*/
+  messageDesc(file_warren_v1_node, 4);
 
 /**
  * The secrets that a node has received since it joined, also for tasks that do not exist any more.
@@ -279,7 +407,7 @@ export type ReceivedSecrets = Message<"warren.v1.ReceivedSecrets"> & {
  * Use `create(ReceivedSecretsSchema)` to create a new message.
  */
 export const ReceivedSecretsSchema: GenMessage<ReceivedSecrets> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 3);
+  messageDesc(file_warren_v1_node, 5);
 
 /**
  * @generated from message warren.v1.ReceivedSecret
@@ -305,7 +433,7 @@ export type ReceivedSecret = Message<"warren.v1.ReceivedSecret"> & {
  * Use `create(ReceivedSecretSchema)` to create a new message.
  */
 export const ReceivedSecretSchema: GenMessage<ReceivedSecret> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 4);
+  messageDesc(file_warren_v1_node, 6);
 
 /**
  * A machine with a copy of a node's identity, such as a virtual machine that was cloned after it
@@ -339,7 +467,7 @@ export type NodeCopy = Message<"warren.v1.NodeCopy"> & {
  * Use `create(NodeCopySchema)` to create a new message.
  */
 export const NodeCopySchema: GenMessage<NodeCopy> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 5);
+  messageDesc(file_warren_v1_node, 7);
 
 /**
  * A detail of the error with which a manager refuses the agent of a removed node. The agent then
@@ -364,7 +492,7 @@ export type NodeRemoved = Message<"warren.v1.NodeRemoved"> & {
  * Use `create(NodeRemovedSchema)` to create a new message.
  */
 export const NodeRemovedSchema: GenMessage<NodeRemoved> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 6);
+  messageDesc(file_warren_v1_node, 8);
 
 /**
  * What an agent reports about its machine.
@@ -499,6 +627,20 @@ export type NodeFacts = Message<"warren.v1.NodeFacts"> & {
    * @generated from field: repeated warren.v1.CertificateState overdue_certificates = 19;
    */
   overdueCertificates: CertificateState[];
+
+  /**
+   * All file systems to which the agent or containerd writes. Empty from agents of earlier versions.
+   *
+   * @generated from field: repeated warren.v1.NodeFileSystem file_systems = 20;
+   */
+  fileSystems: NodeFileSystem[];
+
+  /**
+   * Why containerd does not answer, as text. Empty if it answers, or has failed only for a moment.
+   *
+   * @generated from field: string runtime_error = 21;
+   */
+  runtimeError: string;
 };
 
 /**
@@ -506,7 +648,7 @@ export type NodeFacts = Message<"warren.v1.NodeFacts"> & {
  * Use `create(NodeFactsSchema)` to create a new message.
  */
 export const NodeFactsSchema: GenMessage<NodeFacts> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 7);
+  messageDesc(file_warren_v1_node, 9);
 
 /**
  * An amount of processor time, memory, processes and devices.
@@ -560,7 +702,7 @@ export type Resources = Message<"warren.v1.Resources"> & {
  * Use `create(ResourcesSchema)` to create a new message.
  */
 export const ResourcesSchema: GenMessage<Resources> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 8);
+  messageDesc(file_warren_v1_node, 10);
 
 /**
  * @generated from message warren.v1.MarkIngressNodesRequest
@@ -594,7 +736,7 @@ export type MarkIngressNodesRequest = Message<"warren.v1.MarkIngressNodesRequest
  * Use `create(MarkIngressNodesRequestSchema)` to create a new message.
  */
 export const MarkIngressNodesRequestSchema: GenMessage<MarkIngressNodesRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 9);
+  messageDesc(file_warren_v1_node, 11);
 
 /**
  * @generated from message warren.v1.MarkIngressNodesResponse
@@ -613,7 +755,7 @@ export type MarkIngressNodesResponse = Message<"warren.v1.MarkIngressNodesRespon
  * Use `create(MarkIngressNodesResponseSchema)` to create a new message.
  */
 export const MarkIngressNodesResponseSchema: GenMessage<MarkIngressNodesResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 10);
+  messageDesc(file_warren_v1_node, 12);
 
 /**
  * @generated from message warren.v1.RevokeNodesRequest
@@ -639,7 +781,7 @@ export type RevokeNodesRequest = Message<"warren.v1.RevokeNodesRequest"> & {
  * Use `create(RevokeNodesRequestSchema)` to create a new message.
  */
 export const RevokeNodesRequestSchema: GenMessage<RevokeNodesRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 11);
+  messageDesc(file_warren_v1_node, 13);
 
 /**
  * What the managers have done, and what they cannot do.
@@ -727,7 +869,7 @@ export type RevokeNodesResponse = Message<"warren.v1.RevokeNodesResponse"> & {
  * Use `create(RevokeNodesResponseSchema)` to create a new message.
  */
 export const RevokeNodesResponseSchema: GenMessage<RevokeNodesResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 12);
+  messageDesc(file_warren_v1_node, 14);
 
 /**
  * A secret or a registry login whose value others may know.
@@ -779,7 +921,7 @@ export type ExposedSecret = Message<"warren.v1.ExposedSecret"> & {
  * Use `create(ExposedSecretSchema)` to create a new message.
  */
 export const ExposedSecretSchema: GenMessage<ExposedSecret> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 13);
+  messageDesc(file_warren_v1_node, 15);
 
 /**
  * @generated from message warren.v1.ListNodesRequest
@@ -805,7 +947,7 @@ export type ListNodesRequest = Message<"warren.v1.ListNodesRequest"> & {
  * Use `create(ListNodesRequestSchema)` to create a new message.
  */
 export const ListNodesRequestSchema: GenMessage<ListNodesRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 14);
+  messageDesc(file_warren_v1_node, 16);
 
 /**
  * @generated from message warren.v1.ListNodesResponse
@@ -829,7 +971,7 @@ export type ListNodesResponse = Message<"warren.v1.ListNodesResponse"> & {
  * Use `create(ListNodesResponseSchema)` to create a new message.
  */
 export const ListNodesResponseSchema: GenMessage<ListNodesResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 15);
+  messageDesc(file_warren_v1_node, 17);
 
 /**
  * A node with some totals.
@@ -882,7 +1024,7 @@ export type NodeEntry = Message<"warren.v1.NodeEntry"> & {
  * Use `create(NodeEntrySchema)` to create a new message.
  */
 export const NodeEntrySchema: GenMessage<NodeEntry> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 16);
+  messageDesc(file_warren_v1_node, 18);
 
 /**
  * @generated from message warren.v1.GetNodeRequest
@@ -901,7 +1043,7 @@ export type GetNodeRequest = Message<"warren.v1.GetNodeRequest"> & {
  * Use `create(GetNodeRequestSchema)` to create a new message.
  */
 export const GetNodeRequestSchema: GenMessage<GetNodeRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 17);
+  messageDesc(file_warren_v1_node, 19);
 
 /**
  * @generated from message warren.v1.GetNodeResponse
@@ -918,7 +1060,7 @@ export type GetNodeResponse = Message<"warren.v1.GetNodeResponse"> & {
  * Use `create(GetNodeResponseSchema)` to create a new message.
  */
 export const GetNodeResponseSchema: GenMessage<GetNodeResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 18);
+  messageDesc(file_warren_v1_node, 20);
 
 /**
  * @generated from message warren.v1.GetNodePeersRequest
@@ -935,7 +1077,7 @@ export type GetNodePeersRequest = Message<"warren.v1.GetNodePeersRequest"> & {
  * Use `create(GetNodePeersRequestSchema)` to create a new message.
  */
 export const GetNodePeersRequestSchema: GenMessage<GetNodePeersRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 19);
+  messageDesc(file_warren_v1_node, 21);
 
 /**
  * @generated from message warren.v1.GetNodePeersResponse
@@ -952,7 +1094,7 @@ export type GetNodePeersResponse = Message<"warren.v1.GetNodePeersResponse"> & {
  * Use `create(GetNodePeersResponseSchema)` to create a new message.
  */
 export const GetNodePeersResponseSchema: GenMessage<GetNodePeersResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 20);
+  messageDesc(file_warren_v1_node, 22);
 
 /**
  * @generated from message warren.v1.UpdateNodeRequest
@@ -990,7 +1132,7 @@ export type UpdateNodeRequest = Message<"warren.v1.UpdateNodeRequest"> & {
  * Use `create(UpdateNodeRequestSchema)` to create a new message.
  */
 export const UpdateNodeRequestSchema: GenMessage<UpdateNodeRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 21);
+  messageDesc(file_warren_v1_node, 23);
 
 /**
  * @generated from message warren.v1.UpdateNodeResponse
@@ -1014,7 +1156,7 @@ export type UpdateNodeResponse = Message<"warren.v1.UpdateNodeResponse"> & {
  * Use `create(UpdateNodeResponseSchema)` to create a new message.
  */
 export const UpdateNodeResponseSchema: GenMessage<UpdateNodeResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 22);
+  messageDesc(file_warren_v1_node, 24);
 
 /**
  * @generated from message warren.v1.DeleteNodeRequest
@@ -1038,7 +1180,7 @@ export type DeleteNodeRequest = Message<"warren.v1.DeleteNodeRequest"> & {
  * Use `create(DeleteNodeRequestSchema)` to create a new message.
  */
 export const DeleteNodeRequestSchema: GenMessage<DeleteNodeRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 23);
+  messageDesc(file_warren_v1_node, 25);
 
 /**
  * @generated from message warren.v1.DeleteNodeResponse
@@ -1062,7 +1204,7 @@ export type DeleteNodeResponse = Message<"warren.v1.DeleteNodeResponse"> & {
  * Use `create(DeleteNodeResponseSchema)` to create a new message.
  */
 export const DeleteNodeResponseSchema: GenMessage<DeleteNodeResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_node, 24);
+  messageDesc(file_warren_v1_node, 26);
 
 /**
  * @generated from enum warren.v1.NodeAvailability
@@ -1106,6 +1248,64 @@ export const NodeAvailabilitySchema: GenEnum<NodeAvailability> = /*@__PURE__*/
   enumDesc(file_warren_v1_node, 0);
 
 /**
+ * @generated from enum warren.v1.NodeFaultKind
+ */
+export enum NodeFaultKind {
+  /**
+   * @generated from enum value: NODE_FAULT_KIND_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * containerd does not answer.
+   *
+   * @generated from enum value: NODE_FAULT_KIND_RUNTIME = 1;
+   */
+  RUNTIME = 1,
+
+  /**
+   * Other nodes cannot reach the node over the overlay.
+   *
+   * @generated from enum value: NODE_FAULT_KIND_OVERLAY = 2;
+   */
+  OVERLAY = 2,
+
+  /**
+   * A file system is full, or almost full.
+   *
+   * @generated from enum value: NODE_FAULT_KIND_DISK = 3;
+   */
+  DISK = 3,
+
+  /**
+   * A file system has no or few free inodes.
+   *
+   * @generated from enum value: NODE_FAULT_KIND_INODES = 4;
+   */
+  INODES = 4,
+
+  /**
+   * A file system is read-only.
+   *
+   * @generated from enum value: NODE_FAULT_KIND_READ_ONLY = 5;
+   */
+  READ_ONLY = 5,
+
+  /**
+   * The node's clock differs from the clocks of the other machines.
+   *
+   * @generated from enum value: NODE_FAULT_KIND_CLOCK = 6;
+   */
+  CLOCK = 6,
+}
+
+/**
+ * Describes the enum warren.v1.NodeFaultKind.
+ */
+export const NodeFaultKindSchema: GenEnum<NodeFaultKind> = /*@__PURE__*/
+  enumDesc(file_warren_v1_node, 1);
+
+/**
  * @generated from enum warren.v1.NodeState
  */
 export enum NodeState {
@@ -1147,7 +1347,7 @@ export enum NodeState {
  * Describes the enum warren.v1.NodeState.
  */
 export const NodeStateSchema: GenEnum<NodeState> = /*@__PURE__*/
-  enumDesc(file_warren_v1_node, 1);
+  enumDesc(file_warren_v1_node, 2);
 
 /**
  * Something that not every version of the agent supports.
@@ -1259,7 +1459,7 @@ export enum AgentFeature {
  * Describes the enum warren.v1.AgentFeature.
  */
 export const AgentFeatureSchema: GenEnum<AgentFeature> = /*@__PURE__*/
-  enumDesc(file_warren_v1_node, 2);
+  enumDesc(file_warren_v1_node, 3);
 
 /**
  * @generated from enum warren.v1.IngressMark
@@ -1291,7 +1491,7 @@ export enum IngressMark {
  * Describes the enum warren.v1.IngressMark.
  */
 export const IngressMarkSchema: GenEnum<IngressMark> = /*@__PURE__*/
-  enumDesc(file_warren_v1_node, 3);
+  enumDesc(file_warren_v1_node, 4);
 
 /**
  * Manages nodes.
