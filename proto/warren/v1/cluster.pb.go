@@ -78,6 +78,66 @@ func (SecretsOnNodes) EnumDescriptor() ([]byte, []int) {
 	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{0}
 }
 
+// How bad the problem of a manager's disk is. A higher number is worse.
+type ManagerDiskState int32
+
+const (
+	ManagerDiskState_MANAGER_DISK_STATE_UNSPECIFIED ManagerDiskState = 0
+	// Few bytes are free, or few or no inodes. The log can still grow.
+	ManagerDiskState_MANAGER_DISK_STATE_LOW ManagerDiskState = 1
+	// The disk is full. The manager writes its log to the space that it has reserved.
+	ManagerDiskState_MANAGER_DISK_STATE_FULL ManagerDiskState = 2
+	// The disk is full, and most of the reserved space is used.
+	ManagerDiskState_MANAGER_DISK_STATE_RESERVE_LOW ManagerDiskState = 3
+	// Writes to the log fail.
+	ManagerDiskState_MANAGER_DISK_STATE_FAILING ManagerDiskState = 4
+)
+
+// Enum value maps for ManagerDiskState.
+var (
+	ManagerDiskState_name = map[int32]string{
+		0: "MANAGER_DISK_STATE_UNSPECIFIED",
+		1: "MANAGER_DISK_STATE_LOW",
+		2: "MANAGER_DISK_STATE_FULL",
+		3: "MANAGER_DISK_STATE_RESERVE_LOW",
+		4: "MANAGER_DISK_STATE_FAILING",
+	}
+	ManagerDiskState_value = map[string]int32{
+		"MANAGER_DISK_STATE_UNSPECIFIED": 0,
+		"MANAGER_DISK_STATE_LOW":         1,
+		"MANAGER_DISK_STATE_FULL":        2,
+		"MANAGER_DISK_STATE_RESERVE_LOW": 3,
+		"MANAGER_DISK_STATE_FAILING":     4,
+	}
+)
+
+func (x ManagerDiskState) Enum() *ManagerDiskState {
+	p := new(ManagerDiskState)
+	*p = x
+	return p
+}
+
+func (x ManagerDiskState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ManagerDiskState) Descriptor() protoreflect.EnumDescriptor {
+	return file_warren_v1_cluster_proto_enumTypes[1].Descriptor()
+}
+
+func (ManagerDiskState) Type() protoreflect.EnumType {
+	return &file_warren_v1_cluster_proto_enumTypes[1]
+}
+
+func (x ManagerDiskState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ManagerDiskState.Descriptor instead.
+func (ManagerDiskState) EnumDescriptor() ([]byte, []int) {
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{1}
+}
+
 // The settings of the whole cluster. There is exactly one such object.
 type Cluster struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1187,8 +1247,10 @@ type Manager struct {
 	// When the manager's certificate expires.
 	CertificateExpiresAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=certificate_expires_at,json=certificateExpiresAt,proto3" json:"certificate_expires_at,omitempty"`
 	Condition            *Condition             `protobuf:"bytes,9,opt,name=condition,proto3" json:"condition,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Set if the manager cannot write its log, or soon cannot. It then does not count as a spare.
+	Disk          *ManagerDisk `protobuf:"bytes,10,opt,name=disk,proto3" json:"disk,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Manager) Reset() {
@@ -1284,6 +1346,94 @@ func (x *Manager) GetCondition() *Condition {
 	return nil
 }
 
+func (x *Manager) GetDisk() *ManagerDisk {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+// A problem of the file system that contains a manager's data folder.
+type ManagerDisk struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	State ManagerDiskState       `protobuf:"varint,1,opt,name=state,proto3,enum=warren.v1.ManagerDiskState" json:"state,omitempty"`
+	// The manager's data folder.
+	Path string `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	// The file system lacks inodes, not bytes.
+	Inodes bool `protobuf:"varint,3,opt,name=inodes,proto3" json:"inodes,omitempty"`
+	// Why the last write to the log has failed, if the cause is not a full disk.
+	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	// Since when the disk has a problem. The leader sets it.
+	Since         *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ManagerDisk) Reset() {
+	*x = ManagerDisk{}
+	mi := &file_warren_v1_cluster_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ManagerDisk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ManagerDisk) ProtoMessage() {}
+
+func (x *ManagerDisk) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_cluster_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ManagerDisk.ProtoReflect.Descriptor instead.
+func (*ManagerDisk) Descriptor() ([]byte, []int) {
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ManagerDisk) GetState() ManagerDiskState {
+	if x != nil {
+		return x.State
+	}
+	return ManagerDiskState_MANAGER_DISK_STATE_UNSPECIFIED
+}
+
+func (x *ManagerDisk) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *ManagerDisk) GetInodes() bool {
+	if x != nil {
+		return x.Inodes
+	}
+	return false
+}
+
+func (x *ManagerDisk) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *ManagerDisk) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
 type UpdateClusterRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Spec  *ClusterSpec           `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
@@ -1303,7 +1453,7 @@ type UpdateClusterRequest struct {
 
 func (x *UpdateClusterRequest) Reset() {
 	*x = UpdateClusterRequest{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[13]
+	mi := &file_warren_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1315,7 +1465,7 @@ func (x *UpdateClusterRequest) String() string {
 func (*UpdateClusterRequest) ProtoMessage() {}
 
 func (x *UpdateClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[13]
+	mi := &file_warren_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1328,7 +1478,7 @@ func (x *UpdateClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateClusterRequest.ProtoReflect.Descriptor instead.
 func (*UpdateClusterRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UpdateClusterRequest) GetSpec() *ClusterSpec {
@@ -1368,7 +1518,7 @@ type UpdateClusterResponse struct {
 
 func (x *UpdateClusterResponse) Reset() {
 	*x = UpdateClusterResponse{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[14]
+	mi := &file_warren_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1380,7 +1530,7 @@ func (x *UpdateClusterResponse) String() string {
 func (*UpdateClusterResponse) ProtoMessage() {}
 
 func (x *UpdateClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[14]
+	mi := &file_warren_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1393,7 +1543,7 @@ func (x *UpdateClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateClusterResponse.ProtoReflect.Descriptor instead.
 func (*UpdateClusterResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UpdateClusterResponse) GetCluster() *Cluster {
@@ -1411,7 +1561,7 @@ type GetVersionRequest struct {
 
 func (x *GetVersionRequest) Reset() {
 	*x = GetVersionRequest{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[15]
+	mi := &file_warren_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1423,7 +1573,7 @@ func (x *GetVersionRequest) String() string {
 func (*GetVersionRequest) ProtoMessage() {}
 
 func (x *GetVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[15]
+	mi := &file_warren_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1436,7 +1586,7 @@ func (x *GetVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVersionRequest.ProtoReflect.Descriptor instead.
 func (*GetVersionRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 type GetVersionResponse struct {
@@ -1457,7 +1607,7 @@ type GetVersionResponse struct {
 
 func (x *GetVersionResponse) Reset() {
 	*x = GetVersionResponse{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[16]
+	mi := &file_warren_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1469,7 +1619,7 @@ func (x *GetVersionResponse) String() string {
 func (*GetVersionResponse) ProtoMessage() {}
 
 func (x *GetVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[16]
+	mi := &file_warren_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1482,7 +1632,7 @@ func (x *GetVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVersionResponse.ProtoReflect.Descriptor instead.
 func (*GetVersionResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetVersionResponse) GetVersion() string {
@@ -1528,7 +1678,7 @@ type BackupClusterRequest struct {
 
 func (x *BackupClusterRequest) Reset() {
 	*x = BackupClusterRequest{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[17]
+	mi := &file_warren_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1540,7 +1690,7 @@ func (x *BackupClusterRequest) String() string {
 func (*BackupClusterRequest) ProtoMessage() {}
 
 func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[17]
+	mi := &file_warren_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1553,7 +1703,7 @@ func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterRequest.ProtoReflect.Descriptor instead.
 func (*BackupClusterRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 type BackupClusterResponse struct {
@@ -1567,7 +1717,7 @@ type BackupClusterResponse struct {
 
 func (x *BackupClusterResponse) Reset() {
 	*x = BackupClusterResponse{}
-	mi := &file_warren_v1_cluster_proto_msgTypes[18]
+	mi := &file_warren_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1579,7 +1729,7 @@ func (x *BackupClusterResponse) String() string {
 func (*BackupClusterResponse) ProtoMessage() {}
 
 func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_cluster_proto_msgTypes[18]
+	mi := &file_warren_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1592,7 +1742,7 @@ func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterResponse.ProtoReflect.Descriptor instead.
 func (*BackupClusterResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BackupClusterResponse) GetPiece() []byte {
@@ -1714,7 +1864,7 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"caRotation\x12\x18\n" +
 	"\anotices\x18\n" +
 	" \x03(\tR\anotices\x12(\n" +
-	"\x10formats_wait_for\x18\v \x03(\tR\x0eformatsWaitFor\"\xb5\x02\n" +
+	"\x10formats_wait_for\x18\v \x03(\tR\x0eformatsWaitFor\"\xe1\x02\n" +
 	"\aManager\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x16\n" +
@@ -1724,7 +1874,15 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\x05voter\x18\x06 \x01(\bR\x05voter\x12\x1c\n" +
 	"\treachable\x18\a \x01(\bR\treachable\x12P\n" +
 	"\x16certificate_expires_at\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x14certificateExpiresAt\x122\n" +
-	"\tcondition\x18\t \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\xce\x01\n" +
+	"\tcondition\x18\t \x01(\v2\x14.warren.v1.ConditionR\tcondition\x12*\n" +
+	"\x04disk\x18\n" +
+	" \x01(\v2\x16.warren.v1.ManagerDiskR\x04disk\"\xc8\x01\n" +
+	"\vManagerDisk\x121\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x1b.warren.v1.ManagerDiskStateR\x05state\x12\x1c\n" +
+	"\x04path\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80 R\x04path\x12\x16\n" +
+	"\x06inodes\x18\x03 \x01(\bR\x06inodes\x12\x1e\n" +
+	"\x05error\x18\x04 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\x05error\x120\n" +
+	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\xce\x01\n" +
 	"\x14UpdateClusterRequest\x122\n" +
 	"\x04spec\x18\x01 \x01(\v2\x16.warren.v1.ClusterSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12-\n" +
@@ -1747,7 +1905,13 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\x0eSecretsOnNodes\x12 \n" +
 	"\x1cSECRETS_ON_NODES_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17SECRETS_ON_NODES_MEMORY\x10\x01\x12\x1e\n" +
-	"\x1aSECRETS_ON_NODES_ENCRYPTED\x10\x022\xe6\x03\n" +
+	"\x1aSECRETS_ON_NODES_ENCRYPTED\x10\x02*\xb3\x01\n" +
+	"\x10ManagerDiskState\x12\"\n" +
+	"\x1eMANAGER_DISK_STATE_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16MANAGER_DISK_STATE_LOW\x10\x01\x12\x1b\n" +
+	"\x17MANAGER_DISK_STATE_FULL\x10\x02\x12\"\n" +
+	"\x1eMANAGER_DISK_STATE_RESERVE_LOW\x10\x03\x12\x1e\n" +
+	"\x1aMANAGER_DISK_STATE_FAILING\x10\x042\xe6\x03\n" +
 	"\x0eClusterService\x12]\n" +
 	"\vInitCluster\x12\x1d.warren.v1.InitClusterRequest\x1a\x1e.warren.v1.InitClusterResponse\"\x0fʥ\x19\v\n" +
 	"\x01\x03\x10\x01\x18\x01 \x01(\x01\x12W\n" +
@@ -1774,87 +1938,92 @@ func file_warren_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_warren_v1_cluster_proto_rawDescData
 }
 
-var file_warren_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_warren_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_warren_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_warren_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_warren_v1_cluster_proto_goTypes = []any{
 	(SecretsOnNodes)(0),           // 0: warren.v1.SecretsOnNodes
-	(*Cluster)(nil),               // 1: warren.v1.Cluster
-	(*WebKeys)(nil),               // 2: warren.v1.WebKeys
-	(*ClusterSpec)(nil),           // 3: warren.v1.ClusterSpec
-	(*PackageSource)(nil),         // 4: warren.v1.PackageSource
-	(*PackageFolder)(nil),         // 5: warren.v1.PackageFolder
-	(*PackageRepository)(nil),     // 6: warren.v1.PackageRepository
-	(*DashboardSettings)(nil),     // 7: warren.v1.DashboardSettings
-	(*StackQuota)(nil),            // 8: warren.v1.StackQuota
-	(*InitClusterRequest)(nil),    // 9: warren.v1.InitClusterRequest
-	(*InitClusterResponse)(nil),   // 10: warren.v1.InitClusterResponse
-	(*GetClusterRequest)(nil),     // 11: warren.v1.GetClusterRequest
-	(*GetClusterResponse)(nil),    // 12: warren.v1.GetClusterResponse
-	(*Manager)(nil),               // 13: warren.v1.Manager
-	(*UpdateClusterRequest)(nil),  // 14: warren.v1.UpdateClusterRequest
-	(*UpdateClusterResponse)(nil), // 15: warren.v1.UpdateClusterResponse
-	(*GetVersionRequest)(nil),     // 16: warren.v1.GetVersionRequest
-	(*GetVersionResponse)(nil),    // 17: warren.v1.GetVersionResponse
-	(*BackupClusterRequest)(nil),  // 18: warren.v1.BackupClusterRequest
-	(*BackupClusterResponse)(nil), // 19: warren.v1.BackupClusterResponse
-	nil,                           // 20: warren.v1.ClusterSpec.StackQuotasEntry
-	nil,                           // 21: warren.v1.PackageSource.SshTargetsEntry
-	nil,                           // 22: warren.v1.DashboardSettings.RolesEntry
-	(*Meta)(nil),                  // 23: warren.v1.Meta
-	(*AlertState)(nil),            // 24: warren.v1.AlertState
-	(*durationpb.Duration)(nil),   // 25: google.protobuf.Duration
-	(*ClusterNetwork)(nil),        // 26: warren.v1.ClusterNetwork
-	(*AcmeSettings)(nil),          // 27: warren.v1.AcmeSettings
-	(*AlertReceiver)(nil),         // 28: warren.v1.AlertReceiver
-	(*timestamppb.Timestamp)(nil), // 29: google.protobuf.Timestamp
-	(*Condition)(nil),             // 30: warren.v1.Condition
-	(Role)(0),                     // 31: warren.v1.Role
+	(ManagerDiskState)(0),         // 1: warren.v1.ManagerDiskState
+	(*Cluster)(nil),               // 2: warren.v1.Cluster
+	(*WebKeys)(nil),               // 3: warren.v1.WebKeys
+	(*ClusterSpec)(nil),           // 4: warren.v1.ClusterSpec
+	(*PackageSource)(nil),         // 5: warren.v1.PackageSource
+	(*PackageFolder)(nil),         // 6: warren.v1.PackageFolder
+	(*PackageRepository)(nil),     // 7: warren.v1.PackageRepository
+	(*DashboardSettings)(nil),     // 8: warren.v1.DashboardSettings
+	(*StackQuota)(nil),            // 9: warren.v1.StackQuota
+	(*InitClusterRequest)(nil),    // 10: warren.v1.InitClusterRequest
+	(*InitClusterResponse)(nil),   // 11: warren.v1.InitClusterResponse
+	(*GetClusterRequest)(nil),     // 12: warren.v1.GetClusterRequest
+	(*GetClusterResponse)(nil),    // 13: warren.v1.GetClusterResponse
+	(*Manager)(nil),               // 14: warren.v1.Manager
+	(*ManagerDisk)(nil),           // 15: warren.v1.ManagerDisk
+	(*UpdateClusterRequest)(nil),  // 16: warren.v1.UpdateClusterRequest
+	(*UpdateClusterResponse)(nil), // 17: warren.v1.UpdateClusterResponse
+	(*GetVersionRequest)(nil),     // 18: warren.v1.GetVersionRequest
+	(*GetVersionResponse)(nil),    // 19: warren.v1.GetVersionResponse
+	(*BackupClusterRequest)(nil),  // 20: warren.v1.BackupClusterRequest
+	(*BackupClusterResponse)(nil), // 21: warren.v1.BackupClusterResponse
+	nil,                           // 22: warren.v1.ClusterSpec.StackQuotasEntry
+	nil,                           // 23: warren.v1.PackageSource.SshTargetsEntry
+	nil,                           // 24: warren.v1.DashboardSettings.RolesEntry
+	(*Meta)(nil),                  // 25: warren.v1.Meta
+	(*AlertState)(nil),            // 26: warren.v1.AlertState
+	(*durationpb.Duration)(nil),   // 27: google.protobuf.Duration
+	(*ClusterNetwork)(nil),        // 28: warren.v1.ClusterNetwork
+	(*AcmeSettings)(nil),          // 29: warren.v1.AcmeSettings
+	(*AlertReceiver)(nil),         // 30: warren.v1.AlertReceiver
+	(*timestamppb.Timestamp)(nil), // 31: google.protobuf.Timestamp
+	(*Condition)(nil),             // 32: warren.v1.Condition
+	(Role)(0),                     // 33: warren.v1.Role
 }
 var file_warren_v1_cluster_proto_depIdxs = []int32{
-	23, // 0: warren.v1.Cluster.meta:type_name -> warren.v1.Meta
-	3,  // 1: warren.v1.Cluster.spec:type_name -> warren.v1.ClusterSpec
-	2,  // 2: warren.v1.Cluster.web_keys:type_name -> warren.v1.WebKeys
-	24, // 3: warren.v1.Cluster.alerts:type_name -> warren.v1.AlertState
-	25, // 4: warren.v1.ClusterSpec.heartbeat_interval:type_name -> google.protobuf.Duration
-	25, // 5: warren.v1.ClusterSpec.node_grace:type_name -> google.protobuf.Duration
-	25, // 6: warren.v1.ClusterSpec.restart_grace:type_name -> google.protobuf.Duration
-	25, // 7: warren.v1.ClusterSpec.certificate_life:type_name -> google.protobuf.Duration
-	26, // 8: warren.v1.ClusterSpec.network:type_name -> warren.v1.ClusterNetwork
+	25, // 0: warren.v1.Cluster.meta:type_name -> warren.v1.Meta
+	4,  // 1: warren.v1.Cluster.spec:type_name -> warren.v1.ClusterSpec
+	3,  // 2: warren.v1.Cluster.web_keys:type_name -> warren.v1.WebKeys
+	26, // 3: warren.v1.Cluster.alerts:type_name -> warren.v1.AlertState
+	27, // 4: warren.v1.ClusterSpec.heartbeat_interval:type_name -> google.protobuf.Duration
+	27, // 5: warren.v1.ClusterSpec.node_grace:type_name -> google.protobuf.Duration
+	27, // 6: warren.v1.ClusterSpec.restart_grace:type_name -> google.protobuf.Duration
+	27, // 7: warren.v1.ClusterSpec.certificate_life:type_name -> google.protobuf.Duration
+	28, // 8: warren.v1.ClusterSpec.network:type_name -> warren.v1.ClusterNetwork
 	0,  // 9: warren.v1.ClusterSpec.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
-	27, // 10: warren.v1.ClusterSpec.acme:type_name -> warren.v1.AcmeSettings
-	20, // 11: warren.v1.ClusterSpec.stack_quotas:type_name -> warren.v1.ClusterSpec.StackQuotasEntry
-	28, // 12: warren.v1.ClusterSpec.alerts:type_name -> warren.v1.AlertReceiver
-	7,  // 13: warren.v1.ClusterSpec.dashboard:type_name -> warren.v1.DashboardSettings
-	4,  // 14: warren.v1.ClusterSpec.packages:type_name -> warren.v1.PackageSource
-	5,  // 15: warren.v1.PackageSource.folder:type_name -> warren.v1.PackageFolder
-	6,  // 16: warren.v1.PackageSource.repository:type_name -> warren.v1.PackageRepository
-	21, // 17: warren.v1.PackageSource.ssh_targets:type_name -> warren.v1.PackageSource.SshTargetsEntry
-	22, // 18: warren.v1.DashboardSettings.roles:type_name -> warren.v1.DashboardSettings.RolesEntry
-	3,  // 19: warren.v1.InitClusterRequest.spec:type_name -> warren.v1.ClusterSpec
-	1,  // 20: warren.v1.InitClusterResponse.cluster:type_name -> warren.v1.Cluster
-	1,  // 21: warren.v1.GetClusterResponse.cluster:type_name -> warren.v1.Cluster
-	13, // 22: warren.v1.GetClusterResponse.managers:type_name -> warren.v1.Manager
-	29, // 23: warren.v1.Manager.certificate_expires_at:type_name -> google.protobuf.Timestamp
-	30, // 24: warren.v1.Manager.condition:type_name -> warren.v1.Condition
-	3,  // 25: warren.v1.UpdateClusterRequest.spec:type_name -> warren.v1.ClusterSpec
-	1,  // 26: warren.v1.UpdateClusterResponse.cluster:type_name -> warren.v1.Cluster
-	8,  // 27: warren.v1.ClusterSpec.StackQuotasEntry.value:type_name -> warren.v1.StackQuota
-	31, // 28: warren.v1.DashboardSettings.RolesEntry.value:type_name -> warren.v1.Role
-	9,  // 29: warren.v1.ClusterService.InitCluster:input_type -> warren.v1.InitClusterRequest
-	11, // 30: warren.v1.ClusterService.GetCluster:input_type -> warren.v1.GetClusterRequest
-	14, // 31: warren.v1.ClusterService.UpdateCluster:input_type -> warren.v1.UpdateClusterRequest
-	18, // 32: warren.v1.ClusterService.BackupCluster:input_type -> warren.v1.BackupClusterRequest
-	16, // 33: warren.v1.ClusterService.GetVersion:input_type -> warren.v1.GetVersionRequest
-	10, // 34: warren.v1.ClusterService.InitCluster:output_type -> warren.v1.InitClusterResponse
-	12, // 35: warren.v1.ClusterService.GetCluster:output_type -> warren.v1.GetClusterResponse
-	15, // 36: warren.v1.ClusterService.UpdateCluster:output_type -> warren.v1.UpdateClusterResponse
-	19, // 37: warren.v1.ClusterService.BackupCluster:output_type -> warren.v1.BackupClusterResponse
-	17, // 38: warren.v1.ClusterService.GetVersion:output_type -> warren.v1.GetVersionResponse
-	34, // [34:39] is the sub-list for method output_type
-	29, // [29:34] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	29, // 10: warren.v1.ClusterSpec.acme:type_name -> warren.v1.AcmeSettings
+	22, // 11: warren.v1.ClusterSpec.stack_quotas:type_name -> warren.v1.ClusterSpec.StackQuotasEntry
+	30, // 12: warren.v1.ClusterSpec.alerts:type_name -> warren.v1.AlertReceiver
+	8,  // 13: warren.v1.ClusterSpec.dashboard:type_name -> warren.v1.DashboardSettings
+	5,  // 14: warren.v1.ClusterSpec.packages:type_name -> warren.v1.PackageSource
+	6,  // 15: warren.v1.PackageSource.folder:type_name -> warren.v1.PackageFolder
+	7,  // 16: warren.v1.PackageSource.repository:type_name -> warren.v1.PackageRepository
+	23, // 17: warren.v1.PackageSource.ssh_targets:type_name -> warren.v1.PackageSource.SshTargetsEntry
+	24, // 18: warren.v1.DashboardSettings.roles:type_name -> warren.v1.DashboardSettings.RolesEntry
+	4,  // 19: warren.v1.InitClusterRequest.spec:type_name -> warren.v1.ClusterSpec
+	2,  // 20: warren.v1.InitClusterResponse.cluster:type_name -> warren.v1.Cluster
+	2,  // 21: warren.v1.GetClusterResponse.cluster:type_name -> warren.v1.Cluster
+	14, // 22: warren.v1.GetClusterResponse.managers:type_name -> warren.v1.Manager
+	31, // 23: warren.v1.Manager.certificate_expires_at:type_name -> google.protobuf.Timestamp
+	32, // 24: warren.v1.Manager.condition:type_name -> warren.v1.Condition
+	15, // 25: warren.v1.Manager.disk:type_name -> warren.v1.ManagerDisk
+	1,  // 26: warren.v1.ManagerDisk.state:type_name -> warren.v1.ManagerDiskState
+	31, // 27: warren.v1.ManagerDisk.since:type_name -> google.protobuf.Timestamp
+	4,  // 28: warren.v1.UpdateClusterRequest.spec:type_name -> warren.v1.ClusterSpec
+	2,  // 29: warren.v1.UpdateClusterResponse.cluster:type_name -> warren.v1.Cluster
+	9,  // 30: warren.v1.ClusterSpec.StackQuotasEntry.value:type_name -> warren.v1.StackQuota
+	33, // 31: warren.v1.DashboardSettings.RolesEntry.value:type_name -> warren.v1.Role
+	10, // 32: warren.v1.ClusterService.InitCluster:input_type -> warren.v1.InitClusterRequest
+	12, // 33: warren.v1.ClusterService.GetCluster:input_type -> warren.v1.GetClusterRequest
+	16, // 34: warren.v1.ClusterService.UpdateCluster:input_type -> warren.v1.UpdateClusterRequest
+	20, // 35: warren.v1.ClusterService.BackupCluster:input_type -> warren.v1.BackupClusterRequest
+	18, // 36: warren.v1.ClusterService.GetVersion:input_type -> warren.v1.GetVersionRequest
+	11, // 37: warren.v1.ClusterService.InitCluster:output_type -> warren.v1.InitClusterResponse
+	13, // 38: warren.v1.ClusterService.GetCluster:output_type -> warren.v1.GetClusterResponse
+	17, // 39: warren.v1.ClusterService.UpdateCluster:output_type -> warren.v1.UpdateClusterResponse
+	21, // 40: warren.v1.ClusterService.BackupCluster:output_type -> warren.v1.BackupClusterResponse
+	19, // 41: warren.v1.ClusterService.GetVersion:output_type -> warren.v1.GetVersionResponse
+	37, // [37:42] is the sub-list for method output_type
+	32, // [32:37] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_cluster_proto_init() }
@@ -1879,8 +2048,8 @@ func file_warren_v1_cluster_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_cluster_proto_rawDesc), len(file_warren_v1_cluster_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   22,
+			NumEnums:      2,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -831,7 +831,9 @@ type AnnounceManagerRequest struct {
 	MachineId string `protobuf:"bytes,7,opt,name=machine_id,json=machineId,proto3" json:"machine_id,omitempty"`
 	// The manager's version gives the cluster's key only to managers that are in the list of managers.
 	// Not set by managers of the first releases.
-	GuardsKey     bool `protobuf:"varint,8,opt,name=guards_key,json=guardsKey,proto3" json:"guards_key,omitempty"`
+	GuardsKey bool `protobuf:"varint,8,opt,name=guards_key,json=guardsKey,proto3" json:"guards_key,omitempty"`
+	// Set while the manager's disk has a problem.
+	Disk          *ManagerDisk `protobuf:"bytes,9,opt,name=disk,proto3" json:"disk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -920,6 +922,13 @@ func (x *AnnounceManagerRequest) GetGuardsKey() bool {
 		return x.GuardsKey
 	}
 	return false
+}
+
+func (x *AnnounceManagerRequest) GetDisk() *ManagerDisk {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
 }
 
 type AnnounceManagerResponse struct {
@@ -1060,7 +1069,7 @@ var File_warren_v1_membership_proto protoreflect.FileDescriptor
 
 const file_warren_v1_membership_proto_rawDesc = "" +
 	"\n" +
-	"\x1awarren/v1/membership.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\"\x91\x01\n" +
+	"\x1awarren/v1/membership.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/cluster.proto\"\x91\x01\n" +
 	"\x12CertificateRequest\x12\x1c\n" +
 	"\x03csr\x18\x01 \x01(\fB\n" +
 	"\xbaH\az\x05\x10\x01\x18\x80 R\x03csr\x12;\n" +
@@ -1119,7 +1128,7 @@ const file_warren_v1_membership_proto_rawDesc = "" +
 	"\x15EnlistManagerResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\"\x17\n" +
 	"\x15PromoteManagerRequest\"\x18\n" +
-	"\x16PromoteManagerResponse\"\xd2\x02\n" +
+	"\x16PromoteManagerResponse\"\xfe\x02\n" +
 	"\x16AnnounceManagerRequest\x12\x1c\n" +
 	"\x04addr\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x04addr\x12$\n" +
 	"\bhostname\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\bhostname\x12\"\n" +
@@ -1130,7 +1139,8 @@ const file_warren_v1_membership_proto_rawDesc = "" +
 	"\n" +
 	"machine_id\x18\a \x01(\tB\a\xbaH\x04r\x02\x18@R\tmachineId\x12\x1d\n" +
 	"\n" +
-	"guards_key\x18\b \x01(\bR\tguardsKey\"\x19\n" +
+	"guards_key\x18\b \x01(\bR\tguardsKey\x12*\n" +
+	"\x04disk\x18\t \x01(\v2\x16.warren.v1.ManagerDiskR\x04disk\"\x19\n" +
 	"\x17AnnounceManagerResponse\"J\n" +
 	"\x14DeleteManagerRequest\x12\x1c\n" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
@@ -1191,6 +1201,7 @@ var file_warren_v1_membership_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil),   // 17: google.protobuf.Timestamp
 	(Role)(0),                       // 18: warren.v1.Role
 	(*durationpb.Duration)(nil),     // 19: google.protobuf.Duration
+	(*ManagerDisk)(nil),             // 20: warren.v1.ManagerDisk
 }
 var file_warren_v1_membership_proto_depIdxs = []int32{
 	17, // 0: warren.v1.CertificateRequest.made_at:type_name -> google.protobuf.Timestamp
@@ -1205,27 +1216,28 @@ var file_warren_v1_membership_proto_depIdxs = []int32{
 	19, // 9: warren.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
 	17, // 10: warren.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
 	17, // 11: warren.v1.AnnounceManagerRequest.certificate_expires_at:type_name -> google.protobuf.Timestamp
-	1,  // 12: warren.v1.MembershipService.Join:input_type -> warren.v1.JoinRequest
-	3,  // 13: warren.v1.MembershipService.Renew:input_type -> warren.v1.RenewRequest
-	9,  // 14: warren.v1.MembershipService.EnlistManager:input_type -> warren.v1.EnlistManagerRequest
-	11, // 15: warren.v1.MembershipService.PromoteManager:input_type -> warren.v1.PromoteManagerRequest
-	13, // 16: warren.v1.MembershipService.AnnounceManager:input_type -> warren.v1.AnnounceManagerRequest
-	15, // 17: warren.v1.MembershipService.DeleteManager:input_type -> warren.v1.DeleteManagerRequest
-	5,  // 18: warren.v1.MembershipService.GetJoinToken:input_type -> warren.v1.GetJoinTokenRequest
-	7,  // 19: warren.v1.MembershipService.CreateJoinToken:input_type -> warren.v1.CreateJoinTokenRequest
-	2,  // 20: warren.v1.MembershipService.Join:output_type -> warren.v1.JoinResponse
-	4,  // 21: warren.v1.MembershipService.Renew:output_type -> warren.v1.RenewResponse
-	10, // 22: warren.v1.MembershipService.EnlistManager:output_type -> warren.v1.EnlistManagerResponse
-	12, // 23: warren.v1.MembershipService.PromoteManager:output_type -> warren.v1.PromoteManagerResponse
-	14, // 24: warren.v1.MembershipService.AnnounceManager:output_type -> warren.v1.AnnounceManagerResponse
-	16, // 25: warren.v1.MembershipService.DeleteManager:output_type -> warren.v1.DeleteManagerResponse
-	6,  // 26: warren.v1.MembershipService.GetJoinToken:output_type -> warren.v1.GetJoinTokenResponse
-	8,  // 27: warren.v1.MembershipService.CreateJoinToken:output_type -> warren.v1.CreateJoinTokenResponse
-	20, // [20:28] is the sub-list for method output_type
-	12, // [12:20] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	20, // 12: warren.v1.AnnounceManagerRequest.disk:type_name -> warren.v1.ManagerDisk
+	1,  // 13: warren.v1.MembershipService.Join:input_type -> warren.v1.JoinRequest
+	3,  // 14: warren.v1.MembershipService.Renew:input_type -> warren.v1.RenewRequest
+	9,  // 15: warren.v1.MembershipService.EnlistManager:input_type -> warren.v1.EnlistManagerRequest
+	11, // 16: warren.v1.MembershipService.PromoteManager:input_type -> warren.v1.PromoteManagerRequest
+	13, // 17: warren.v1.MembershipService.AnnounceManager:input_type -> warren.v1.AnnounceManagerRequest
+	15, // 18: warren.v1.MembershipService.DeleteManager:input_type -> warren.v1.DeleteManagerRequest
+	5,  // 19: warren.v1.MembershipService.GetJoinToken:input_type -> warren.v1.GetJoinTokenRequest
+	7,  // 20: warren.v1.MembershipService.CreateJoinToken:input_type -> warren.v1.CreateJoinTokenRequest
+	2,  // 21: warren.v1.MembershipService.Join:output_type -> warren.v1.JoinResponse
+	4,  // 22: warren.v1.MembershipService.Renew:output_type -> warren.v1.RenewResponse
+	10, // 23: warren.v1.MembershipService.EnlistManager:output_type -> warren.v1.EnlistManagerResponse
+	12, // 24: warren.v1.MembershipService.PromoteManager:output_type -> warren.v1.PromoteManagerResponse
+	14, // 25: warren.v1.MembershipService.AnnounceManager:output_type -> warren.v1.AnnounceManagerResponse
+	16, // 26: warren.v1.MembershipService.DeleteManager:output_type -> warren.v1.DeleteManagerResponse
+	6,  // 27: warren.v1.MembershipService.GetJoinToken:output_type -> warren.v1.GetJoinTokenResponse
+	8,  // 28: warren.v1.MembershipService.CreateJoinToken:output_type -> warren.v1.CreateJoinTokenResponse
+	21, // [21:29] is the sub-list for method output_type
+	13, // [13:21] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_membership_proto_init() }
@@ -1234,6 +1246,7 @@ func file_warren_v1_membership_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_cluster_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

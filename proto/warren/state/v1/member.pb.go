@@ -23,6 +23,63 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Why there was an election, as far as the winner knows.
+type ElectionCause int32
+
+const (
+	// The winner does not know the cause, for example because it has just started.
+	ElectionCause_ELECTION_CAUSE_UNSPECIFIED ElectionCause = 0
+	// The previous leader has transferred its leadership.
+	ElectionCause_ELECTION_CAUSE_TRANSFER ElectionCause = 1
+	// The process of the previous leader has ended.
+	ElectionCause_ELECTION_CAUSE_LEADER_ENDED ElectionCause = 2
+	// The previous leader has sent no messages for the election timeout.
+	ElectionCause_ELECTION_CAUSE_LEADER_SILENT ElectionCause = 3
+)
+
+// Enum value maps for ElectionCause.
+var (
+	ElectionCause_name = map[int32]string{
+		0: "ELECTION_CAUSE_UNSPECIFIED",
+		1: "ELECTION_CAUSE_TRANSFER",
+		2: "ELECTION_CAUSE_LEADER_ENDED",
+		3: "ELECTION_CAUSE_LEADER_SILENT",
+	}
+	ElectionCause_value = map[string]int32{
+		"ELECTION_CAUSE_UNSPECIFIED":   0,
+		"ELECTION_CAUSE_TRANSFER":      1,
+		"ELECTION_CAUSE_LEADER_ENDED":  2,
+		"ELECTION_CAUSE_LEADER_SILENT": 3,
+	}
+)
+
+func (x ElectionCause) Enum() *ElectionCause {
+	p := new(ElectionCause)
+	*p = x
+	return p
+}
+
+func (x ElectionCause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ElectionCause) Descriptor() protoreflect.EnumDescriptor {
+	return file_warren_state_v1_member_proto_enumTypes[0].Descriptor()
+}
+
+func (ElectionCause) Type() protoreflect.EnumType {
+	return &file_warren_state_v1_member_proto_enumTypes[0]
+}
+
+func (x ElectionCause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ElectionCause.Descriptor instead.
+func (ElectionCause) EnumDescriptor() ([]byte, []int) {
+	return file_warren_state_v1_member_proto_rawDescGZIP(), []int{0}
+}
+
 // What a manager has reported about itself, so that other managers can reach it and users can see
 // it. The id of this object is the id of the manager. Raft's own configuration decides which
 // managers have a vote.
@@ -44,8 +101,12 @@ type Member struct {
 	GuardsKey bool `protobuf:"varint,9,opt,name=guards_key,json=guardsKey,proto3" json:"guards_key,omitempty"`
 	// Since when the leader cannot reach the manager, if the manager has a vote.
 	UnreachableSince *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=unreachable_since,json=unreachableSince,proto3" json:"unreachable_since,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Set while the manager reports a problem of its disk.
+	Disk *v1.ManagerDisk `protobuf:"bytes,11,opt,name=disk,proto3" json:"disk,omitempty"`
+	// The last election that the manager has won.
+	Election      *Election `protobuf:"bytes,12,opt,name=election,proto3" json:"election,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Member) Reset() {
@@ -148,11 +209,88 @@ func (x *Member) GetUnreachableSince() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Member) GetDisk() *v1.ManagerDisk {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *Member) GetElection() *Election {
+	if x != nil {
+		return x.Election
+	}
+	return nil
+}
+
+// An election of the leader. The winner records it.
+type Election struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Raft's term.
+	Term  uint64        `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
+	Cause ElectionCause `protobuf:"varint,2,opt,name=cause,proto3,enum=warren.state.v1.ElectionCause" json:"cause,omitempty"`
+	// The hostname of the leader before, if it is known.
+	Previous      string `protobuf:"bytes,3,opt,name=previous,proto3" json:"previous,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Election) Reset() {
+	*x = Election{}
+	mi := &file_warren_state_v1_member_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Election) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Election) ProtoMessage() {}
+
+func (x *Election) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_state_v1_member_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Election.ProtoReflect.Descriptor instead.
+func (*Election) Descriptor() ([]byte, []int) {
+	return file_warren_state_v1_member_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Election) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *Election) GetCause() ElectionCause {
+	if x != nil {
+		return x.Cause
+	}
+	return ElectionCause_ELECTION_CAUSE_UNSPECIFIED
+}
+
+func (x *Election) GetPrevious() string {
+	if x != nil {
+		return x.Previous
+	}
+	return ""
+}
+
 var File_warren_state_v1_member_proto protoreflect.FileDescriptor
 
 const file_warren_state_v1_member_proto_rawDesc = "" +
 	"\n" +
-	"\x1cwarren/state/v1/member.proto\x12\x0fwarren.state.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14warren/v1/meta.proto\"\x80\x03\n" +
+	"\x1cwarren/state/v1/member.proto\x12\x0fwarren.state.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17warren/v1/cluster.proto\x1a\x14warren/v1/meta.proto\"\xe3\x03\n" +
 	"\x06Member\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x1a\n" +
 	"\bhostname\x18\x02 \x01(\tR\bhostname\x12\x12\n" +
@@ -166,7 +304,18 @@ const file_warren_state_v1_member_proto_rawDesc = "" +
 	"\n" +
 	"guards_key\x18\t \x01(\bR\tguardsKey\x12G\n" +
 	"\x11unreachable_since\x18\n" +
-	" \x01(\v2\x1a.google.protobuf.TimestampR\x10unreachableSinceB8Z6github.com/cuemby/warren/proto/warren/state/v1;statev1b\x06proto3"
+	" \x01(\v2\x1a.google.protobuf.TimestampR\x10unreachableSince\x12*\n" +
+	"\x04disk\x18\v \x01(\v2\x16.warren.v1.ManagerDiskR\x04disk\x125\n" +
+	"\belection\x18\f \x01(\v2\x19.warren.state.v1.ElectionR\belection\"p\n" +
+	"\bElection\x12\x12\n" +
+	"\x04term\x18\x01 \x01(\x04R\x04term\x124\n" +
+	"\x05cause\x18\x02 \x01(\x0e2\x1e.warren.state.v1.ElectionCauseR\x05cause\x12\x1a\n" +
+	"\bprevious\x18\x03 \x01(\tR\bprevious*\x8f\x01\n" +
+	"\rElectionCause\x12\x1e\n" +
+	"\x1aELECTION_CAUSE_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17ELECTION_CAUSE_TRANSFER\x10\x01\x12\x1f\n" +
+	"\x1bELECTION_CAUSE_LEADER_ENDED\x10\x02\x12 \n" +
+	"\x1cELECTION_CAUSE_LEADER_SILENT\x10\x03B8Z6github.com/cuemby/warren/proto/warren/state/v1;statev1b\x06proto3"
 
 var (
 	file_warren_state_v1_member_proto_rawDescOnce sync.Once
@@ -180,21 +329,28 @@ func file_warren_state_v1_member_proto_rawDescGZIP() []byte {
 	return file_warren_state_v1_member_proto_rawDescData
 }
 
-var file_warren_state_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
+var file_warren_state_v1_member_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_warren_state_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_warren_state_v1_member_proto_goTypes = []any{
-	(*Member)(nil),                // 0: warren.state.v1.Member
-	(*v1.Meta)(nil),               // 1: warren.v1.Meta
-	(*timestamppb.Timestamp)(nil), // 2: google.protobuf.Timestamp
+	(ElectionCause)(0),            // 0: warren.state.v1.ElectionCause
+	(*Member)(nil),                // 1: warren.state.v1.Member
+	(*Election)(nil),              // 2: warren.state.v1.Election
+	(*v1.Meta)(nil),               // 3: warren.v1.Meta
+	(*timestamppb.Timestamp)(nil), // 4: google.protobuf.Timestamp
+	(*v1.ManagerDisk)(nil),        // 5: warren.v1.ManagerDisk
 }
 var file_warren_state_v1_member_proto_depIdxs = []int32{
-	1, // 0: warren.state.v1.Member.meta:type_name -> warren.v1.Meta
-	2, // 1: warren.state.v1.Member.certificate_expires_at:type_name -> google.protobuf.Timestamp
-	2, // 2: warren.state.v1.Member.unreachable_since:type_name -> google.protobuf.Timestamp
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	3, // 0: warren.state.v1.Member.meta:type_name -> warren.v1.Meta
+	4, // 1: warren.state.v1.Member.certificate_expires_at:type_name -> google.protobuf.Timestamp
+	4, // 2: warren.state.v1.Member.unreachable_since:type_name -> google.protobuf.Timestamp
+	5, // 3: warren.state.v1.Member.disk:type_name -> warren.v1.ManagerDisk
+	2, // 4: warren.state.v1.Member.election:type_name -> warren.state.v1.Election
+	0, // 5: warren.state.v1.Election.cause:type_name -> warren.state.v1.ElectionCause
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_warren_state_v1_member_proto_init() }
@@ -207,13 +363,14 @@ func file_warren_state_v1_member_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_state_v1_member_proto_rawDesc), len(file_warren_state_v1_member_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   1,
+			NumEnums:      1,
+			NumMessages:   2,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_warren_state_v1_member_proto_goTypes,
 		DependencyIndexes: file_warren_state_v1_member_proto_depIdxs,
+		EnumInfos:         file_warren_state_v1_member_proto_enumTypes,
 		MessageInfos:      file_warren_state_v1_member_proto_msgTypes,
 	}.Build()
 	File_warren_state_v1_member_proto = out.File

@@ -24,7 +24,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/cluster.proto.
  */
 export const file_warren_v1_cluster: GenFile = /*@__PURE__*/
-  fileDesc("Chd3YXJyZW4vdjEvY2x1c3Rlci5wcm90bxIJd2FycmVuLnYxItkBCgdDbHVzdGVyEh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRIkCgRzcGVjGAIgASgLMhYud2FycmVuLnYxLkNsdXN0ZXJTcGVjEg4KBmZvcm1hdBgDIAEoDRIkCgh3ZWJfa2V5cxgEIAEoCzISLndhcnJlbi52MS5XZWJLZXlzEhQKDGFnZW50X2Zvcm1hdBgFIAEoDRIWCg5mb3JtYXRfdmVyc2lvbhgGIAEoCRIlCgZhbGVydHMYByABKAsyFS53YXJyZW4udjEuQWxlcnRTdGF0ZSJACgdXZWJLZXlzEhIKCnJlc3RyaWN0ZWQYASABKAgSDQoFbm9kZXMYAiADKAkSEgoKZ2VuZXJhdGlvbhgDIAEoBCLlBgoLQ2x1c3RlclNwZWMSDAoEbmFtZRgBIAEoCRI1ChJoZWFydGJlYXRfaW50ZXJ2YWwYAiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SLQoKbm9kZV9ncmFjZRgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIwCg1yZXN0YXJ0X2dyYWNlGAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEhkKDHRhc2tfaGlzdG9yeRgFIAEoDUgAiAEBEjMKEGNlcnRpZmljYXRlX2xpZmUYBiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SEAoIYXV0b2xvY2sYByABKAgSKgoHbmV0d29yaxgIIAEoCzIZLndhcnJlbi52MS5DbHVzdGVyTmV0d29yaxIzChBzZWNyZXRzX29uX25vZGVzGAkgASgOMhkud2FycmVuLnYxLlNlY3JldHNPbk5vZGVzEhkKEWZvcmJpZF9wcml2aWxlZ2VkGAogASgIEiUKBGFjbWUYCyABKAsyFy53YXJyZW4udjEuQWNtZVNldHRpbmdzEhcKD3RydXN0ZWRfcHJveGllcxgMIAMoCRIbChNyZXNlcnZlX2hvc3RfYWNjZXNzGA0gASgIEj0KDHN0YWNrX3F1b3RhcxgOIAMoCzInLndhcnJlbi52MS5DbHVzdGVyU3BlYy5TdGFja1F1b3Rhc0VudHJ5EhwKFHJlZnVzZV9leHBpcmVkX25vZGVzGA8gASgIEigKBmFsZXJ0cxgQIAMoCzIYLndhcnJlbi52MS5BbGVydFJlY2VpdmVyEi8KCWRhc2hib2FyZBgRIAEoCzIcLndhcnJlbi52MS5EYXNoYm9hcmRTZXR0aW5ncxIZChFpbWFnZV9zcGFjZV9ieXRlcxgSIAEoBBIaChJvbmx5X3VzZWRfc2VydmljZXMYEyABKAgSKgoIcGFja2FnZXMYFCABKAsyGC53YXJyZW4udjEuUGFja2FnZVNvdXJjZRpJChBTdGFja1F1b3Rhc0VudHJ5EgsKA2tleRgBIAEoCRIkCgV2YWx1ZRgCIAEoCzIVLndhcnJlbi52MS5TdGFja1F1b3RhOgI4AUIPCg1fdGFza19oaXN0b3J5IvwBCg1QYWNrYWdlU291cmNlEioKBmZvbGRlchgBIAEoCzIYLndhcnJlbi52MS5QYWNrYWdlRm9sZGVySAASMgoKcmVwb3NpdG9yeRgCIAEoCzIcLndhcnJlbi52MS5QYWNrYWdlUmVwb3NpdG9yeUgAEhEKB3JlbGVhc2UYAyABKAhIABI9Cgtzc2hfdGFyZ2V0cxgEIAMoCzIoLndhcnJlbi52MS5QYWNrYWdlU291cmNlLlNzaFRhcmdldHNFbnRyeRoxCg9Tc2hUYXJnZXRzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4AUIGCgRraW5kIj4KDVBhY2thZ2VGb2xkZXISDAoEcGF0aBgBIAEoCRIQCghjb21wdXRlchgCIAEoCRINCgVvd25lchgDIAEoDSI9ChFQYWNrYWdlUmVwb3NpdG9yeRILCgN1cmwYASABKAkSCwoDa2V5GAIgASgJEg4KBmluX3VzZRgDIAEoCCLRAQoRRGFzaGJvYXJkU2V0dGluZ3MSDAoEaG9zdBgBIAEoCRIOCgZpc3N1ZXIYAiABKAkSEQoJY2xpZW50X2lkGAMgASgJEhQKDGdyb3Vwc19jbGFpbRgEIAEoCRI2CgVyb2xlcxgFIAMoCzInLndhcnJlbi52MS5EYXNoYm9hcmRTZXR0aW5ncy5Sb2xlc0VudHJ5Gj0KClJvbGVzRW50cnkSCwoDa2V5GAEgASgJEh4KBXZhbHVlGAIgASgOMg8ud2FycmVuLnYxLlJvbGU6AjgBIkQKClN0YWNrUXVvdGESEQoJbmFub19jcHVzGAEgASgDEhQKDG1lbW9yeV9ieXRlcxgCIAEoAxINCgV0YXNrcxgDIAEoDSJnChJJbml0Q2x1c3RlclJlcXVlc3QSJAoEc3BlYxgBIAEoCzIWLndhcnJlbi52MS5DbHVzdGVyU3BlYxIWCg5hZHZlcnRpc2VfYWRkchgCIAEoCRITCgtsaXN0ZW5fYWRkchgDIAEoCSJnChNJbml0Q2x1c3RlclJlc3BvbnNlEiMKB2NsdXN0ZXIYASABKAsyEi53YXJyZW4udjEuQ2x1c3RlchISCgphZ2VudF9hZGRyGAIgASgJEhcKCnVubG9ja19rZXkYAyABKAlCA4ABASITChFHZXRDbHVzdGVyUmVxdWVzdCKQAgoSR2V0Q2x1c3RlclJlc3BvbnNlEiMKB2NsdXN0ZXIYASABKAsyEi53YXJyZW4udjEuQ2x1c3RlchIkCghtYW5hZ2VycxgCIAMoCzISLndhcnJlbi52MS5NYW5hZ2VyEg0KBW5vZGVzGAMgASgNEhMKC25vZGVzX3JlYWR5GAQgASgNEhAKCHNlcnZpY2VzGAUgASgNEg0KBXRhc2tzGAYgASgNEg4KBnF1b3J1bRgHIAEoDRIaChJtYW5hZ2Vyc19yZWFjaGFibGUYCCABKA0SEwoLY2Ffcm90YXRpb24YCSABKAgSDwoHbm90aWNlcxgKIAMoCRIYChBmb3JtYXRzX3dhaXRfZm9yGAsgAygJIt0BCgdNYW5hZ2VyEgoKAmlkGAEgASgJEgwKBGFkZHIYAiABKAkSDgoGbGVhZGVyGAMgASgIEhAKCGhvc3RuYW1lGAQgASgJEg8KB3ZlcnNpb24YBSABKAkSDQoFdm90ZXIYBiABKAgSEQoJcmVhY2hhYmxlGAcgASgIEjoKFmNlcnRpZmljYXRlX2V4cGlyZXNfYXQYCCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEicKCWNvbmRpdGlvbhgJIAEoCzIULndhcnJlbi52MS5Db25kaXRpb24iiQEKFFVwZGF0ZUNsdXN0ZXJSZXF1ZXN0EiQKBHNwZWMYASABKAsyFi53YXJyZW4udjEuQ2x1c3RlclNwZWMSDwoHdmVyc2lvbhgCIAEoBBIZCgxhY21lX2VhYl9rZXkYAyABKAxCA4ABARIfChJvaWRjX2NsaWVudF9zZWNyZXQYBCABKAxCA4ABASI8ChVVcGRhdGVDbHVzdGVyUmVzcG9uc2USIwoHY2x1c3RlchgBIAEoCzISLndhcnJlbi52MS5DbHVzdGVyIhMKEUdldFZlcnNpb25SZXF1ZXN0InAKEkdldFZlcnNpb25SZXNwb25zZRIPCgd2ZXJzaW9uGAEgASgJEg4KBmNvbW1pdBgCIAEoCRISCgpnb192ZXJzaW9uGAMgASgJEhAKCHBsYXRmb3JtGAQgASgJEhMKC2luaXRpYWxpemVkGAUgASgIIhYKFEJhY2t1cENsdXN0ZXJSZXF1ZXN0IiYKFUJhY2t1cENsdXN0ZXJSZXNwb25zZRINCgVwaWVjZRgBIAEoDCpvCg5TZWNyZXRzT25Ob2RlcxIgChxTRUNSRVRTX09OX05PREVTX1VOU1BFQ0lGSUVEEAASGwoXU0VDUkVUU19PTl9OT0RFU19NRU1PUlkQARIeChpTRUNSRVRTX09OX05PREVTX0VOQ1JZUFRFRBACMuYDCg5DbHVzdGVyU2VydmljZRJdCgtJbml0Q2x1c3RlchIdLndhcnJlbi52MS5Jbml0Q2x1c3RlclJlcXVlc3QaHi53YXJyZW4udjEuSW5pdENsdXN0ZXJSZXNwb25zZSIPyqUZCwoBAxABGAEgASgBElcKCkdldENsdXN0ZXISHC53YXJyZW4udjEuR2V0Q2x1c3RlclJlcXVlc3QaHS53YXJyZW4udjEuR2V0Q2x1c3RlclJlc3BvbnNlIgyQAgHKpRkFCgMBAgMSXQoNVXBkYXRlQ2x1c3RlchIfLndhcnJlbi52MS5VcGRhdGVDbHVzdGVyUmVxdWVzdBogLndhcnJlbi52MS5VcGRhdGVDbHVzdGVyUmVzcG9uc2UiCcqlGQUKAQMYARJfCg1CYWNrdXBDbHVzdGVyEh8ud2FycmVuLnYxLkJhY2t1cENsdXN0ZXJSZXF1ZXN0GiAud2FycmVuLnYxLkJhY2t1cENsdXN0ZXJSZXNwb25zZSIJyqUZBQoBAxgBMAESXAoKR2V0VmVyc2lvbhIcLndhcnJlbi52MS5HZXRWZXJzaW9uUmVxdWVzdBodLndhcnJlbi52MS5HZXRWZXJzaW9uUmVzcG9uc2UiEcqlGQ0KBwECAwQFBwgQASABQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_alert, file_warren_v1_condition, file_warren_v1_meta, file_warren_v1_network, file_warren_v1_route]);
+  fileDesc("Chd3YXJyZW4vdjEvY2x1c3Rlci5wcm90bxIJd2FycmVuLnYxItkBCgdDbHVzdGVyEh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRIkCgRzcGVjGAIgASgLMhYud2FycmVuLnYxLkNsdXN0ZXJTcGVjEg4KBmZvcm1hdBgDIAEoDRIkCgh3ZWJfa2V5cxgEIAEoCzISLndhcnJlbi52MS5XZWJLZXlzEhQKDGFnZW50X2Zvcm1hdBgFIAEoDRIWCg5mb3JtYXRfdmVyc2lvbhgGIAEoCRIlCgZhbGVydHMYByABKAsyFS53YXJyZW4udjEuQWxlcnRTdGF0ZSJACgdXZWJLZXlzEhIKCnJlc3RyaWN0ZWQYASABKAgSDQoFbm9kZXMYAiADKAkSEgoKZ2VuZXJhdGlvbhgDIAEoBCLlBgoLQ2x1c3RlclNwZWMSDAoEbmFtZRgBIAEoCRI1ChJoZWFydGJlYXRfaW50ZXJ2YWwYAiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SLQoKbm9kZV9ncmFjZRgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIwCg1yZXN0YXJ0X2dyYWNlGAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEhkKDHRhc2tfaGlzdG9yeRgFIAEoDUgAiAEBEjMKEGNlcnRpZmljYXRlX2xpZmUYBiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SEAoIYXV0b2xvY2sYByABKAgSKgoHbmV0d29yaxgIIAEoCzIZLndhcnJlbi52MS5DbHVzdGVyTmV0d29yaxIzChBzZWNyZXRzX29uX25vZGVzGAkgASgOMhkud2FycmVuLnYxLlNlY3JldHNPbk5vZGVzEhkKEWZvcmJpZF9wcml2aWxlZ2VkGAogASgIEiUKBGFjbWUYCyABKAsyFy53YXJyZW4udjEuQWNtZVNldHRpbmdzEhcKD3RydXN0ZWRfcHJveGllcxgMIAMoCRIbChNyZXNlcnZlX2hvc3RfYWNjZXNzGA0gASgIEj0KDHN0YWNrX3F1b3RhcxgOIAMoCzInLndhcnJlbi52MS5DbHVzdGVyU3BlYy5TdGFja1F1b3Rhc0VudHJ5EhwKFHJlZnVzZV9leHBpcmVkX25vZGVzGA8gASgIEigKBmFsZXJ0cxgQIAMoCzIYLndhcnJlbi52MS5BbGVydFJlY2VpdmVyEi8KCWRhc2hib2FyZBgRIAEoCzIcLndhcnJlbi52MS5EYXNoYm9hcmRTZXR0aW5ncxIZChFpbWFnZV9zcGFjZV9ieXRlcxgSIAEoBBIaChJvbmx5X3VzZWRfc2VydmljZXMYEyABKAgSKgoIcGFja2FnZXMYFCABKAsyGC53YXJyZW4udjEuUGFja2FnZVNvdXJjZRpJChBTdGFja1F1b3Rhc0VudHJ5EgsKA2tleRgBIAEoCRIkCgV2YWx1ZRgCIAEoCzIVLndhcnJlbi52MS5TdGFja1F1b3RhOgI4AUIPCg1fdGFza19oaXN0b3J5IvwBCg1QYWNrYWdlU291cmNlEioKBmZvbGRlchgBIAEoCzIYLndhcnJlbi52MS5QYWNrYWdlRm9sZGVySAASMgoKcmVwb3NpdG9yeRgCIAEoCzIcLndhcnJlbi52MS5QYWNrYWdlUmVwb3NpdG9yeUgAEhEKB3JlbGVhc2UYAyABKAhIABI9Cgtzc2hfdGFyZ2V0cxgEIAMoCzIoLndhcnJlbi52MS5QYWNrYWdlU291cmNlLlNzaFRhcmdldHNFbnRyeRoxCg9Tc2hUYXJnZXRzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4AUIGCgRraW5kIj4KDVBhY2thZ2VGb2xkZXISDAoEcGF0aBgBIAEoCRIQCghjb21wdXRlchgCIAEoCRINCgVvd25lchgDIAEoDSI9ChFQYWNrYWdlUmVwb3NpdG9yeRILCgN1cmwYASABKAkSCwoDa2V5GAIgASgJEg4KBmluX3VzZRgDIAEoCCLRAQoRRGFzaGJvYXJkU2V0dGluZ3MSDAoEaG9zdBgBIAEoCRIOCgZpc3N1ZXIYAiABKAkSEQoJY2xpZW50X2lkGAMgASgJEhQKDGdyb3Vwc19jbGFpbRgEIAEoCRI2CgVyb2xlcxgFIAMoCzInLndhcnJlbi52MS5EYXNoYm9hcmRTZXR0aW5ncy5Sb2xlc0VudHJ5Gj0KClJvbGVzRW50cnkSCwoDa2V5GAEgASgJEh4KBXZhbHVlGAIgASgOMg8ud2FycmVuLnYxLlJvbGU6AjgBIkQKClN0YWNrUXVvdGESEQoJbmFub19jcHVzGAEgASgDEhQKDG1lbW9yeV9ieXRlcxgCIAEoAxINCgV0YXNrcxgDIAEoDSJnChJJbml0Q2x1c3RlclJlcXVlc3QSJAoEc3BlYxgBIAEoCzIWLndhcnJlbi52MS5DbHVzdGVyU3BlYxIWCg5hZHZlcnRpc2VfYWRkchgCIAEoCRITCgtsaXN0ZW5fYWRkchgDIAEoCSJnChNJbml0Q2x1c3RlclJlc3BvbnNlEiMKB2NsdXN0ZXIYASABKAsyEi53YXJyZW4udjEuQ2x1c3RlchISCgphZ2VudF9hZGRyGAIgASgJEhcKCnVubG9ja19rZXkYAyABKAlCA4ABASITChFHZXRDbHVzdGVyUmVxdWVzdCKQAgoSR2V0Q2x1c3RlclJlc3BvbnNlEiMKB2NsdXN0ZXIYASABKAsyEi53YXJyZW4udjEuQ2x1c3RlchIkCghtYW5hZ2VycxgCIAMoCzISLndhcnJlbi52MS5NYW5hZ2VyEg0KBW5vZGVzGAMgASgNEhMKC25vZGVzX3JlYWR5GAQgASgNEhAKCHNlcnZpY2VzGAUgASgNEg0KBXRhc2tzGAYgASgNEg4KBnF1b3J1bRgHIAEoDRIaChJtYW5hZ2Vyc19yZWFjaGFibGUYCCABKA0SEwoLY2Ffcm90YXRpb24YCSABKAgSDwoHbm90aWNlcxgKIAMoCRIYChBmb3JtYXRzX3dhaXRfZm9yGAsgAygJIoMCCgdNYW5hZ2VyEgoKAmlkGAEgASgJEgwKBGFkZHIYAiABKAkSDgoGbGVhZGVyGAMgASgIEhAKCGhvc3RuYW1lGAQgASgJEg8KB3ZlcnNpb24YBSABKAkSDQoFdm90ZXIYBiABKAgSEQoJcmVhY2hhYmxlGAcgASgIEjoKFmNlcnRpZmljYXRlX2V4cGlyZXNfYXQYCCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEicKCWNvbmRpdGlvbhgJIAEoCzIULndhcnJlbi52MS5Db25kaXRpb24SJAoEZGlzaxgKIAEoCzIWLndhcnJlbi52MS5NYW5hZ2VyRGlzayKRAQoLTWFuYWdlckRpc2sSKgoFc3RhdGUYASABKA4yGy53YXJyZW4udjEuTWFuYWdlckRpc2tTdGF0ZRIMCgRwYXRoGAIgASgJEg4KBmlub2RlcxgDIAEoCBINCgVlcnJvchgEIAEoCRIpCgVzaW5jZRgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAiiQEKFFVwZGF0ZUNsdXN0ZXJSZXF1ZXN0EiQKBHNwZWMYASABKAsyFi53YXJyZW4udjEuQ2x1c3RlclNwZWMSDwoHdmVyc2lvbhgCIAEoBBIZCgxhY21lX2VhYl9rZXkYAyABKAxCA4ABARIfChJvaWRjX2NsaWVudF9zZWNyZXQYBCABKAxCA4ABASI8ChVVcGRhdGVDbHVzdGVyUmVzcG9uc2USIwoHY2x1c3RlchgBIAEoCzISLndhcnJlbi52MS5DbHVzdGVyIhMKEUdldFZlcnNpb25SZXF1ZXN0InAKEkdldFZlcnNpb25SZXNwb25zZRIPCgd2ZXJzaW9uGAEgASgJEg4KBmNvbW1pdBgCIAEoCRISCgpnb192ZXJzaW9uGAMgASgJEhAKCHBsYXRmb3JtGAQgASgJEhMKC2luaXRpYWxpemVkGAUgASgIIhYKFEJhY2t1cENsdXN0ZXJSZXF1ZXN0IiYKFUJhY2t1cENsdXN0ZXJSZXNwb25zZRINCgVwaWVjZRgBIAEoDCpvCg5TZWNyZXRzT25Ob2RlcxIgChxTRUNSRVRTX09OX05PREVTX1VOU1BFQ0lGSUVEEAASGwoXU0VDUkVUU19PTl9OT0RFU19NRU1PUlkQARIeChpTRUNSRVRTX09OX05PREVTX0VOQ1JZUFRFRBACKrMBChBNYW5hZ2VyRGlza1N0YXRlEiIKHk1BTkFHRVJfRElTS19TVEFURV9VTlNQRUNJRklFRBAAEhoKFk1BTkFHRVJfRElTS19TVEFURV9MT1cQARIbChdNQU5BR0VSX0RJU0tfU1RBVEVfRlVMTBACEiIKHk1BTkFHRVJfRElTS19TVEFURV9SRVNFUlZFX0xPVxADEh4KGk1BTkFHRVJfRElTS19TVEFURV9GQUlMSU5HEAQy5gMKDkNsdXN0ZXJTZXJ2aWNlEl0KC0luaXRDbHVzdGVyEh0ud2FycmVuLnYxLkluaXRDbHVzdGVyUmVxdWVzdBoeLndhcnJlbi52MS5Jbml0Q2x1c3RlclJlc3BvbnNlIg/KpRkLCgEDEAEYASABKAESVwoKR2V0Q2x1c3RlchIcLndhcnJlbi52MS5HZXRDbHVzdGVyUmVxdWVzdBodLndhcnJlbi52MS5HZXRDbHVzdGVyUmVzcG9uc2UiDJACAcqlGQUKAwECAxJdCg1VcGRhdGVDbHVzdGVyEh8ud2FycmVuLnYxLlVwZGF0ZUNsdXN0ZXJSZXF1ZXN0GiAud2FycmVuLnYxLlVwZGF0ZUNsdXN0ZXJSZXNwb25zZSIJyqUZBQoBAxgBEl8KDUJhY2t1cENsdXN0ZXISHy53YXJyZW4udjEuQmFja3VwQ2x1c3RlclJlcXVlc3QaIC53YXJyZW4udjEuQmFja3VwQ2x1c3RlclJlc3BvbnNlIgnKpRkFCgEDGAEwARJcCgpHZXRWZXJzaW9uEhwud2FycmVuLnYxLkdldFZlcnNpb25SZXF1ZXN0Gh0ud2FycmVuLnYxLkdldFZlcnNpb25SZXNwb25zZSIRyqUZDQoHAQIDBAUHCBABIAFCM1oxZ2l0aHViLmNvbS9jdWVtYnkvd2FycmVuL3Byb3RvL3dhcnJlbi92MTt3YXJyZW52MWIGcHJvdG8z", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_alert, file_warren_v1_condition, file_warren_v1_meta, file_warren_v1_network, file_warren_v1_route]);
 
 /**
  * The settings of the whole cluster. There is exactly one such object.
@@ -732,6 +732,13 @@ export type Manager = Message<"warren.v1.Manager"> & {
    * @generated from field: warren.v1.Condition condition = 9;
    */
   condition?: Condition | undefined;
+
+  /**
+   * Set if the manager cannot write its log, or soon cannot. It then does not count as a spare.
+   *
+   * @generated from field: warren.v1.ManagerDisk disk = 10;
+   */
+  disk?: ManagerDisk | undefined;
 };
 
 /**
@@ -740,6 +747,53 @@ export type Manager = Message<"warren.v1.Manager"> & {
  */
 export const ManagerSchema: GenMessage<Manager> = /*@__PURE__*/
   messageDesc(file_warren_v1_cluster, 12);
+
+/**
+ * A problem of the file system that contains a manager's data folder.
+ *
+ * @generated from message warren.v1.ManagerDisk
+ */
+export type ManagerDisk = Message<"warren.v1.ManagerDisk"> & {
+  /**
+   * @generated from field: warren.v1.ManagerDiskState state = 1;
+   */
+  state: ManagerDiskState;
+
+  /**
+   * The manager's data folder.
+   *
+   * @generated from field: string path = 2;
+   */
+  path: string;
+
+  /**
+   * The file system lacks inodes, not bytes.
+   *
+   * @generated from field: bool inodes = 3;
+   */
+  inodes: boolean;
+
+  /**
+   * Why the last write to the log has failed, if the cause is not a full disk.
+   *
+   * @generated from field: string error = 4;
+   */
+  error: string;
+
+  /**
+   * Since when the disk has a problem. The leader sets it.
+   *
+   * @generated from field: google.protobuf.Timestamp since = 5;
+   */
+  since?: Timestamp | undefined;
+};
+
+/**
+ * Describes the message warren.v1.ManagerDisk.
+ * Use `create(ManagerDiskSchema)` to create a new message.
+ */
+export const ManagerDiskSchema: GenMessage<ManagerDisk> = /*@__PURE__*/
+  messageDesc(file_warren_v1_cluster, 13);
 
 /**
  * @generated from message warren.v1.UpdateClusterRequest
@@ -781,7 +835,7 @@ export type UpdateClusterRequest = Message<"warren.v1.UpdateClusterRequest"> & {
  * Use `create(UpdateClusterRequestSchema)` to create a new message.
  */
 export const UpdateClusterRequestSchema: GenMessage<UpdateClusterRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 13);
+  messageDesc(file_warren_v1_cluster, 14);
 
 /**
  * @generated from message warren.v1.UpdateClusterResponse
@@ -798,7 +852,7 @@ export type UpdateClusterResponse = Message<"warren.v1.UpdateClusterResponse"> &
  * Use `create(UpdateClusterResponseSchema)` to create a new message.
  */
 export const UpdateClusterResponseSchema: GenMessage<UpdateClusterResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 14);
+  messageDesc(file_warren_v1_cluster, 15);
 
 /**
  * @generated from message warren.v1.GetVersionRequest
@@ -811,7 +865,7 @@ export type GetVersionRequest = Message<"warren.v1.GetVersionRequest"> & {
  * Use `create(GetVersionRequestSchema)` to create a new message.
  */
 export const GetVersionRequestSchema: GenMessage<GetVersionRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 15);
+  messageDesc(file_warren_v1_cluster, 16);
 
 /**
  * @generated from message warren.v1.GetVersionResponse
@@ -858,7 +912,7 @@ export type GetVersionResponse = Message<"warren.v1.GetVersionResponse"> & {
  * Use `create(GetVersionResponseSchema)` to create a new message.
  */
 export const GetVersionResponseSchema: GenMessage<GetVersionResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 16);
+  messageDesc(file_warren_v1_cluster, 17);
 
 /**
  * @generated from message warren.v1.BackupClusterRequest
@@ -871,7 +925,7 @@ export type BackupClusterRequest = Message<"warren.v1.BackupClusterRequest"> & {
  * Use `create(BackupClusterRequestSchema)` to create a new message.
  */
 export const BackupClusterRequestSchema: GenMessage<BackupClusterRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 17);
+  messageDesc(file_warren_v1_cluster, 18);
 
 /**
  * @generated from message warren.v1.BackupClusterResponse
@@ -891,7 +945,7 @@ export type BackupClusterResponse = Message<"warren.v1.BackupClusterResponse"> &
  * Use `create(BackupClusterResponseSchema)` to create a new message.
  */
 export const BackupClusterResponseSchema: GenMessage<BackupClusterResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_cluster, 18);
+  messageDesc(file_warren_v1_cluster, 19);
 
 /**
  * Where nodes keep the values of secrets and configs.
@@ -927,6 +981,52 @@ export enum SecretsOnNodes {
  */
 export const SecretsOnNodesSchema: GenEnum<SecretsOnNodes> = /*@__PURE__*/
   enumDesc(file_warren_v1_cluster, 0);
+
+/**
+ * How bad the problem of a manager's disk is. A higher number is worse.
+ *
+ * @generated from enum warren.v1.ManagerDiskState
+ */
+export enum ManagerDiskState {
+  /**
+   * @generated from enum value: MANAGER_DISK_STATE_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * Few bytes are free, or few or no inodes. The log can still grow.
+   *
+   * @generated from enum value: MANAGER_DISK_STATE_LOW = 1;
+   */
+  LOW = 1,
+
+  /**
+   * The disk is full. The manager writes its log to the space that it has reserved.
+   *
+   * @generated from enum value: MANAGER_DISK_STATE_FULL = 2;
+   */
+  FULL = 2,
+
+  /**
+   * The disk is full, and most of the reserved space is used.
+   *
+   * @generated from enum value: MANAGER_DISK_STATE_RESERVE_LOW = 3;
+   */
+  RESERVE_LOW = 3,
+
+  /**
+   * Writes to the log fail.
+   *
+   * @generated from enum value: MANAGER_DISK_STATE_FAILING = 4;
+   */
+  FAILING = 4,
+}
+
+/**
+ * Describes the enum warren.v1.ManagerDiskState.
+ */
+export const ManagerDiskStateSchema: GenEnum<ManagerDiskState> = /*@__PURE__*/
+  enumDesc(file_warren_v1_cluster, 1);
 
 /**
  * Creates, describes and configures the cluster.
