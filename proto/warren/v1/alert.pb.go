@@ -883,8 +883,8 @@ type Alert struct {
 	// names them too.
 	Affected      []*AffectedObject `protobuf:"bytes,15,rep,name=affected,proto3" json:"affected,omitempty"`
 	AffectedCount uint32            `protobuf:"varint,16,opt,name=affected_count,json=affectedCount,proto3" json:"affected_count,omitempty"`
-	// The receivers in `pending` whose latest message says that the problem exists. They must get a
-	// message when it is solved.
+	// The receivers in `pending` that may already have a message saying that the problem exists. They get
+	// a message when it is solved. The other receivers in `pending` then get none.
 	Informed      []string `protobuf:"bytes,17,rep,name=informed,proto3" json:"informed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1046,7 +1046,8 @@ type AlertDelivery struct {
 	At       *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
 	// Empty if the receiver has accepted the message.
 	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	// The time of the first failed attempt since the last success. Unset after a success.
+	// The time of the first failed attempt since the last success, without test messages. Unset after a
+	// success.
 	FailingSince  *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=failing_since,json=failingSince,proto3" json:"failing_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

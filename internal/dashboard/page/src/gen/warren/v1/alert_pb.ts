@@ -490,8 +490,8 @@ export type Alert = Message<"warren.v1.Alert"> & {
   affectedCount: number;
 
   /**
-   * The receivers in `pending` whose latest message says that the problem exists. They must get a
-   * message when it is solved.
+   * The receivers in `pending` that may already have a message saying that the problem exists. They get
+   * a message when it is solved. The other receivers in `pending` then get none.
    *
    * @generated from field: repeated string informed = 17;
    */
@@ -529,7 +529,8 @@ export type AlertDelivery = Message<"warren.v1.AlertDelivery"> & {
   error: string;
 
   /**
-   * The time of the first failed attempt since the last success. Unset after a success.
+   * The time of the first failed attempt since the last success, without test messages. Unset after a
+   * success.
    *
    * @generated from field: google.protobuf.Timestamp failing_since = 4;
    */
