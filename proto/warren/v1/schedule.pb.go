@@ -850,7 +850,9 @@ type ScheduleRun struct {
 	DataId string `protobuf:"bytes,14,opt,name=data_id,json=dataId,proto3" json:"data_id,omitempty"`
 	// The hostname of the manager whose own disk has the file. Empty if the file is on a file server or
 	// in S3, or if a manager of an earlier version has written it.
-	Manager       string `protobuf:"bytes,15,opt,name=manager,proto3" json:"manager,omitempty"`
+	Manager string `protobuf:"bytes,15,opt,name=manager,proto3" json:"manager,omitempty"`
+	// The name of the volume that the file contains. Managers of earlier versions did not set it.
+	Volume        string `protobuf:"bytes,16,opt,name=volume,proto3" json:"volume,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -986,6 +988,13 @@ func (x *ScheduleRun) GetDataId() string {
 func (x *ScheduleRun) GetManager() string {
 	if x != nil {
 		return x.Manager
+	}
+	return ""
+}
+
+func (x *ScheduleRun) GetVolume() string {
+	if x != nil {
+		return x.Volume
 	}
 	return ""
 }
@@ -1644,7 +1653,7 @@ const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\xbaH\ar\x05\x10\x01\x18\xff\x01R\x06volume\x12\x1c\n" +
 	"\x04node\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04node\x12\x12\n" +
 	"\x04stop\x18\x03 \x01(\bR\x04stop\x12:\n" +
-	"\x06backup\x18\x04 \x01(\v2\x1a.warren.v1.ScheduledBackupB\x06\xbaH\x03\xc8\x01\x01R\x06backup\"\x80\x04\n" +
+	"\x06backup\x18\x04 \x01(\v2\x1a.warren.v1.ScheduledBackupB\x06\xbaH\x03\xc8\x01\x01R\x06backup\"\x98\x04\n" +
 	"\vScheduleRun\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x121\n" +
 	"\x06due_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05dueAt\x129\n" +
@@ -1664,7 +1673,8 @@ const file_warren_v1_schedule_proto_rawDesc = "" +
 	"size_bytes\x18\f \x01(\x03R\tsizeBytes\x12\x12\n" +
 	"\x04node\x18\r \x01(\tR\x04node\x12\x17\n" +
 	"\adata_id\x18\x0e \x01(\tR\x06dataId\x12\x18\n" +
-	"\amanager\x18\x0f \x01(\tR\amanager\"e\n" +
+	"\amanager\x18\x0f \x01(\tR\amanager\x12\x16\n" +
+	"\x06volume\x18\x10 \x01(\tR\x06volume\"e\n" +
 	"\x15CreateScheduleRequest\x123\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.warren.v1.ScheduleSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"e\n" +
