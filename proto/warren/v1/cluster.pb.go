@@ -867,16 +867,19 @@ func (x *DashboardSettings) GetRoles() map[string]Role {
 }
 
 // The most that all services and schedules of a stack may use together, as their specs say. A task
-// counts with its limits. Unset fields limit nothing.
+// counts with its limits. Unset fields limit nothing, except for image_space_bytes.
 type StackQuota struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In billionths of a processor, as in Resources.
 	NanoCpus    int64 `protobuf:"varint,1,opt,name=nano_cpus,json=nanoCpus,proto3" json:"nano_cpus,omitempty"`
 	MemoryBytes int64 `protobuf:"varint,2,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	// The number of tasks. A global service has one on each node.
-	Tasks         uint32 `protobuf:"varint,3,opt,name=tasks,proto3" json:"tasks,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Tasks uint32 `protobuf:"varint,3,opt,name=tasks,proto3" json:"tasks,omitempty"`
+	// The total size of the images that users of the stack have pushed. 0: a quarter of
+	// ClusterSpec.image_space_bytes.
+	ImageSpaceBytes uint64 `protobuf:"varint,4,opt,name=image_space_bytes,json=imageSpaceBytes,proto3" json:"image_space_bytes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StackQuota) Reset() {
@@ -926,6 +929,13 @@ func (x *StackQuota) GetMemoryBytes() int64 {
 func (x *StackQuota) GetTasks() uint32 {
 	if x != nil {
 		return x.Tasks
+	}
+	return 0
+}
+
+func (x *StackQuota) GetImageSpaceBytes() uint64 {
+	if x != nil {
+		return x.ImageSpaceBytes
 	}
 	return 0
 }
@@ -1832,12 +1842,13 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"RolesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12%\n" +
-	"\x05value\x18\x02 \x01(\x0e2\x0f.warren.v1.RoleR\x05value:\x028\x01\"t\n" +
+	"\x05value\x18\x02 \x01(\x0e2\x0f.warren.v1.RoleR\x05value:\x028\x01\"\xa0\x01\n" +
 	"\n" +
 	"StackQuota\x12$\n" +
 	"\tnano_cpus\x18\x01 \x01(\x03B\a\xbaH\x04\"\x02(\x00R\bnanoCpus\x12*\n" +
 	"\fmemory_bytes\x18\x02 \x01(\x03B\a\xbaH\x04\"\x02(\x00R\vmemoryBytes\x12\x14\n" +
-	"\x05tasks\x18\x03 \x01(\rR\x05tasks\"\x9c\x01\n" +
+	"\x05tasks\x18\x03 \x01(\rR\x05tasks\x12*\n" +
+	"\x11image_space_bytes\x18\x04 \x01(\x04R\x0fimageSpaceBytes\"\x9c\x01\n" +
 	"\x12InitClusterRequest\x12*\n" +
 	"\x04spec\x18\x01 \x01(\v2\x16.warren.v1.ClusterSpecR\x04spec\x12/\n" +
 	"\x0eadvertise_addr\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\radvertiseAddr\x12)\n" +

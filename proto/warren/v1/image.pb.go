@@ -47,7 +47,10 @@ type Image struct {
 	// For a signature or another artifact of an image that has lost its last name while a service needed it:
 	// the digest of this image. When no service needs the image, the next push or removal in the repository
 	// deletes the artifact.
-	AttachedTo    string `protobuf:"bytes,10,opt,name=attached_to,json=attachedTo,proto3" json:"attached_to,omitempty"`
+	AttachedTo string `protobuf:"bytes,10,opt,name=attached_to,json=attachedTo,proto3" json:"attached_to,omitempty"`
+	// The role that the user had at the push. Unset if an older version has stored the image: then the
+	// user's current role counts.
+	PushedAs      Role `protobuf:"varint,11,opt,name=pushed_as,json=pushedAs,proto3,enum=warren.v1.Role" json:"pushed_as,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -152,6 +155,13 @@ func (x *Image) GetAttachedTo() string {
 	return ""
 }
 
+func (x *Image) GetPushedAs() Role {
+	if x != nil {
+		return x.PushedAs
+	}
+	return Role_ROLE_UNSPECIFIED
+}
+
 // A part of an image: a manifest, a configuration or a layer.
 type ImageBlob struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -212,7 +222,9 @@ type ImageEntry struct {
 	// The names of the services that use the image.
 	Services []string `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"`
 	// The hostnames of the nodes that have all its blobs for their platform.
-	Nodes         []string `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Nodes []string `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// The names of the schedules whose jobs use the image.
+	Schedules     []string `protobuf:"bytes,4,rep,name=schedules,proto3" json:"schedules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -264,6 +276,13 @@ func (x *ImageEntry) GetServices() []string {
 func (x *ImageEntry) GetNodes() []string {
 	if x != nil {
 		return x.Nodes
+	}
+	return nil
+}
+
+func (x *ImageEntry) GetSchedules() []string {
+	if x != nil {
+		return x.Schedules
 	}
 	return nil
 }
@@ -338,8 +357,10 @@ type ListImagesResponse struct {
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// The space that all pushed images need together, and the limit for it. Layers that several images
 	// contain count once.
-	UsedBytes     uint64 `protobuf:"varint,3,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
-	LimitBytes    uint64 `protobuf:"varint,4,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"`
+	UsedBytes  uint64 `protobuf:"varint,3,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	LimitBytes uint64 `protobuf:"varint,4,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"`
+	// The stacks whose users have pushed images, sorted by name.
+	Stacks        []*StackImageSpace `protobuf:"bytes,5,rep,name=stacks,proto3" json:"stacks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -402,6 +423,74 @@ func (x *ListImagesResponse) GetLimitBytes() uint64 {
 	return 0
 }
 
+func (x *ListImagesResponse) GetStacks() []*StackImageSpace {
+	if x != nil {
+		return x.Stacks
+	}
+	return nil
+}
+
+// The space that the images need which users of a stack have pushed, and the limit for it.
+type StackImageSpace struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stack         string                 `protobuf:"bytes,1,opt,name=stack,proto3" json:"stack,omitempty"`
+	UsedBytes     uint64                 `protobuf:"varint,2,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	LimitBytes    uint64                 `protobuf:"varint,3,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StackImageSpace) Reset() {
+	*x = StackImageSpace{}
+	mi := &file_warren_v1_image_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StackImageSpace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StackImageSpace) ProtoMessage() {}
+
+func (x *StackImageSpace) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_image_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StackImageSpace.ProtoReflect.Descriptor instead.
+func (*StackImageSpace) Descriptor() ([]byte, []int) {
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *StackImageSpace) GetStack() string {
+	if x != nil {
+		return x.Stack
+	}
+	return ""
+}
+
+func (x *StackImageSpace) GetUsedBytes() uint64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *StackImageSpace) GetLimitBytes() uint64 {
+	if x != nil {
+		return x.LimitBytes
+	}
+	return 0
+}
+
 type GetImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the image, such as shop:4. Without a tag, it is latest.
@@ -412,7 +501,7 @@ type GetImageRequest struct {
 
 func (x *GetImageRequest) Reset() {
 	*x = GetImageRequest{}
-	mi := &file_warren_v1_image_proto_msgTypes[5]
+	mi := &file_warren_v1_image_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -424,7 +513,7 @@ func (x *GetImageRequest) String() string {
 func (*GetImageRequest) ProtoMessage() {}
 
 func (x *GetImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[5]
+	mi := &file_warren_v1_image_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -437,7 +526,7 @@ func (x *GetImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetImageRequest.ProtoReflect.Descriptor instead.
 func (*GetImageRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetImageRequest) GetName() string {
@@ -456,7 +545,7 @@ type GetImageResponse struct {
 
 func (x *GetImageResponse) Reset() {
 	*x = GetImageResponse{}
-	mi := &file_warren_v1_image_proto_msgTypes[6]
+	mi := &file_warren_v1_image_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -468,7 +557,7 @@ func (x *GetImageResponse) String() string {
 func (*GetImageResponse) ProtoMessage() {}
 
 func (x *GetImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[6]
+	mi := &file_warren_v1_image_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -481,7 +570,7 @@ func (x *GetImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetImageResponse.ProtoReflect.Descriptor instead.
 func (*GetImageResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetImageResponse) GetEntry() *ImageEntry {
@@ -495,7 +584,7 @@ type DeleteImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the image, such as shop:4. Without a tag, it is latest.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Also delete an image that services use. Their tasks continue to run.
+	// Also delete an image that services or schedules use. Their tasks continue to run.
 	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -503,7 +592,7 @@ type DeleteImageRequest struct {
 
 func (x *DeleteImageRequest) Reset() {
 	*x = DeleteImageRequest{}
-	mi := &file_warren_v1_image_proto_msgTypes[7]
+	mi := &file_warren_v1_image_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -515,7 +604,7 @@ func (x *DeleteImageRequest) String() string {
 func (*DeleteImageRequest) ProtoMessage() {}
 
 func (x *DeleteImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[7]
+	mi := &file_warren_v1_image_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -528,7 +617,7 @@ func (x *DeleteImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteImageRequest.ProtoReflect.Descriptor instead.
 func (*DeleteImageRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeleteImageRequest) GetName() string {
@@ -554,7 +643,7 @@ type DeleteImageResponse struct {
 
 func (x *DeleteImageResponse) Reset() {
 	*x = DeleteImageResponse{}
-	mi := &file_warren_v1_image_proto_msgTypes[8]
+	mi := &file_warren_v1_image_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -566,7 +655,7 @@ func (x *DeleteImageResponse) String() string {
 func (*DeleteImageResponse) ProtoMessage() {}
 
 func (x *DeleteImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[8]
+	mi := &file_warren_v1_image_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -579,7 +668,7 @@ func (x *DeleteImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteImageResponse.ProtoReflect.Descriptor instead.
 func (*DeleteImageResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DeleteImageResponse) GetImage() *Image {
@@ -600,7 +689,7 @@ type CheckBlobsRequest struct {
 
 func (x *CheckBlobsRequest) Reset() {
 	*x = CheckBlobsRequest{}
-	mi := &file_warren_v1_image_proto_msgTypes[9]
+	mi := &file_warren_v1_image_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -612,7 +701,7 @@ func (x *CheckBlobsRequest) String() string {
 func (*CheckBlobsRequest) ProtoMessage() {}
 
 func (x *CheckBlobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[9]
+	mi := &file_warren_v1_image_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -625,7 +714,7 @@ func (x *CheckBlobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckBlobsRequest.ProtoReflect.Descriptor instead.
 func (*CheckBlobsRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CheckBlobsRequest) GetRepository() string {
@@ -652,7 +741,7 @@ type CheckBlobsResponse struct {
 
 func (x *CheckBlobsResponse) Reset() {
 	*x = CheckBlobsResponse{}
-	mi := &file_warren_v1_image_proto_msgTypes[10]
+	mi := &file_warren_v1_image_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -664,7 +753,7 @@ func (x *CheckBlobsResponse) String() string {
 func (*CheckBlobsResponse) ProtoMessage() {}
 
 func (x *CheckBlobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[10]
+	mi := &file_warren_v1_image_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -677,7 +766,7 @@ func (x *CheckBlobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckBlobsResponse.ProtoReflect.Descriptor instead.
 func (*CheckBlobsResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CheckBlobsResponse) GetBlobs() []*ImageBlob {
@@ -700,7 +789,7 @@ type GetUploadRequest struct {
 
 func (x *GetUploadRequest) Reset() {
 	*x = GetUploadRequest{}
-	mi := &file_warren_v1_image_proto_msgTypes[11]
+	mi := &file_warren_v1_image_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -712,7 +801,7 @@ func (x *GetUploadRequest) String() string {
 func (*GetUploadRequest) ProtoMessage() {}
 
 func (x *GetUploadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[11]
+	mi := &file_warren_v1_image_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -725,7 +814,7 @@ func (x *GetUploadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUploadRequest.ProtoReflect.Descriptor instead.
 func (*GetUploadRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GetUploadRequest) GetRepository() string {
@@ -760,7 +849,7 @@ type GetUploadResponse struct {
 
 func (x *GetUploadResponse) Reset() {
 	*x = GetUploadResponse{}
-	mi := &file_warren_v1_image_proto_msgTypes[12]
+	mi := &file_warren_v1_image_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -772,7 +861,7 @@ func (x *GetUploadResponse) String() string {
 func (*GetUploadResponse) ProtoMessage() {}
 
 func (x *GetUploadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[12]
+	mi := &file_warren_v1_image_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -785,7 +874,7 @@ func (x *GetUploadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUploadResponse.ProtoReflect.Descriptor instead.
 func (*GetUploadResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GetUploadResponse) GetUpload() string {
@@ -815,7 +904,7 @@ type UploadBlobRequest struct {
 
 func (x *UploadBlobRequest) Reset() {
 	*x = UploadBlobRequest{}
-	mi := &file_warren_v1_image_proto_msgTypes[13]
+	mi := &file_warren_v1_image_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -827,7 +916,7 @@ func (x *UploadBlobRequest) String() string {
 func (*UploadBlobRequest) ProtoMessage() {}
 
 func (x *UploadBlobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[13]
+	mi := &file_warren_v1_image_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -840,7 +929,7 @@ func (x *UploadBlobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadBlobRequest.ProtoReflect.Descriptor instead.
 func (*UploadBlobRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UploadBlobRequest) GetStart() *UploadStart {
@@ -885,7 +974,7 @@ type UploadStart struct {
 
 func (x *UploadStart) Reset() {
 	*x = UploadStart{}
-	mi := &file_warren_v1_image_proto_msgTypes[14]
+	mi := &file_warren_v1_image_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -897,7 +986,7 @@ func (x *UploadStart) String() string {
 func (*UploadStart) ProtoMessage() {}
 
 func (x *UploadStart) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[14]
+	mi := &file_warren_v1_image_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -910,7 +999,7 @@ func (x *UploadStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadStart.ProtoReflect.Descriptor instead.
 func (*UploadStart) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UploadStart) GetRepository() string {
@@ -965,7 +1054,7 @@ type UploadBlobResponse struct {
 
 func (x *UploadBlobResponse) Reset() {
 	*x = UploadBlobResponse{}
-	mi := &file_warren_v1_image_proto_msgTypes[15]
+	mi := &file_warren_v1_image_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -977,7 +1066,7 @@ func (x *UploadBlobResponse) String() string {
 func (*UploadBlobResponse) ProtoMessage() {}
 
 func (x *UploadBlobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[15]
+	mi := &file_warren_v1_image_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -990,7 +1079,7 @@ func (x *UploadBlobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadBlobResponse.ProtoReflect.Descriptor instead.
 func (*UploadBlobResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UploadBlobResponse) GetOffset() uint64 {
@@ -1017,7 +1106,7 @@ type ReadBlobRequest struct {
 
 func (x *ReadBlobRequest) Reset() {
 	*x = ReadBlobRequest{}
-	mi := &file_warren_v1_image_proto_msgTypes[16]
+	mi := &file_warren_v1_image_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1029,7 +1118,7 @@ func (x *ReadBlobRequest) String() string {
 func (*ReadBlobRequest) ProtoMessage() {}
 
 func (x *ReadBlobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[16]
+	mi := &file_warren_v1_image_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1042,7 +1131,7 @@ func (x *ReadBlobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobRequest.ProtoReflect.Descriptor instead.
 func (*ReadBlobRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReadBlobRequest) GetRepository() string {
@@ -1094,7 +1183,7 @@ type ReadBlobResponse struct {
 
 func (x *ReadBlobResponse) Reset() {
 	*x = ReadBlobResponse{}
-	mi := &file_warren_v1_image_proto_msgTypes[17]
+	mi := &file_warren_v1_image_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1195,7 @@ func (x *ReadBlobResponse) String() string {
 func (*ReadBlobResponse) ProtoMessage() {}
 
 func (x *ReadBlobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[17]
+	mi := &file_warren_v1_image_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1208,7 @@ func (x *ReadBlobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobResponse.ProtoReflect.Descriptor instead.
 func (*ReadBlobResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReadBlobResponse) GetBlob() *ImageBlob {
@@ -1165,7 +1254,7 @@ type PushManifestRequest struct {
 
 func (x *PushManifestRequest) Reset() {
 	*x = PushManifestRequest{}
-	mi := &file_warren_v1_image_proto_msgTypes[18]
+	mi := &file_warren_v1_image_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1177,7 +1266,7 @@ func (x *PushManifestRequest) String() string {
 func (*PushManifestRequest) ProtoMessage() {}
 
 func (x *PushManifestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[18]
+	mi := &file_warren_v1_image_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1190,7 +1279,7 @@ func (x *PushManifestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushManifestRequest.ProtoReflect.Descriptor instead.
 func (*PushManifestRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PushManifestRequest) GetRepository() string {
@@ -1239,7 +1328,7 @@ type PushManifestResponse struct {
 
 func (x *PushManifestResponse) Reset() {
 	*x = PushManifestResponse{}
-	mi := &file_warren_v1_image_proto_msgTypes[19]
+	mi := &file_warren_v1_image_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1251,7 +1340,7 @@ func (x *PushManifestResponse) String() string {
 func (*PushManifestResponse) ProtoMessage() {}
 
 func (x *PushManifestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[19]
+	mi := &file_warren_v1_image_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1264,7 +1353,7 @@ func (x *PushManifestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushManifestResponse.ProtoReflect.Descriptor instead.
 func (*PushManifestResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{19}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PushManifestResponse) GetDigest() string {
@@ -1294,7 +1383,7 @@ type ResolveImageRequest struct {
 
 func (x *ResolveImageRequest) Reset() {
 	*x = ResolveImageRequest{}
-	mi := &file_warren_v1_image_proto_msgTypes[20]
+	mi := &file_warren_v1_image_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1306,7 +1395,7 @@ func (x *ResolveImageRequest) String() string {
 func (*ResolveImageRequest) ProtoMessage() {}
 
 func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[20]
+	mi := &file_warren_v1_image_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1319,7 +1408,7 @@ func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageRequest.ProtoReflect.Descriptor instead.
 func (*ResolveImageRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{20}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ResolveImageRequest) GetImage() string {
@@ -1353,7 +1442,7 @@ type ResolveImageResponse struct {
 
 func (x *ResolveImageResponse) Reset() {
 	*x = ResolveImageResponse{}
-	mi := &file_warren_v1_image_proto_msgTypes[21]
+	mi := &file_warren_v1_image_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1365,7 +1454,7 @@ func (x *ResolveImageResponse) String() string {
 func (*ResolveImageResponse) ProtoMessage() {}
 
 func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[21]
+	mi := &file_warren_v1_image_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1378,7 +1467,7 @@ func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageResponse.ProtoReflect.Descriptor instead.
 func (*ResolveImageResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{21}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ResolveImageResponse) GetImage() string {
@@ -1426,7 +1515,7 @@ type ListNewerImagesRequest struct {
 
 func (x *ListNewerImagesRequest) Reset() {
 	*x = ListNewerImagesRequest{}
-	mi := &file_warren_v1_image_proto_msgTypes[22]
+	mi := &file_warren_v1_image_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1438,7 +1527,7 @@ func (x *ListNewerImagesRequest) String() string {
 func (*ListNewerImagesRequest) ProtoMessage() {}
 
 func (x *ListNewerImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[22]
+	mi := &file_warren_v1_image_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1451,7 +1540,7 @@ func (x *ListNewerImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNewerImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListNewerImagesRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{22}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListNewerImagesRequest) GetServices() []string {
@@ -1471,7 +1560,7 @@ type ListNewerImagesResponse struct {
 
 func (x *ListNewerImagesResponse) Reset() {
 	*x = ListNewerImagesResponse{}
-	mi := &file_warren_v1_image_proto_msgTypes[23]
+	mi := &file_warren_v1_image_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1572,7 @@ func (x *ListNewerImagesResponse) String() string {
 func (*ListNewerImagesResponse) ProtoMessage() {}
 
 func (x *ListNewerImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[23]
+	mi := &file_warren_v1_image_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1585,7 @@ func (x *ListNewerImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNewerImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListNewerImagesResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{23}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListNewerImagesResponse) GetServices() []*ServiceImage {
@@ -1540,7 +1629,7 @@ type ServiceImage struct {
 
 func (x *ServiceImage) Reset() {
 	*x = ServiceImage{}
-	mi := &file_warren_v1_image_proto_msgTypes[24]
+	mi := &file_warren_v1_image_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1552,7 +1641,7 @@ func (x *ServiceImage) String() string {
 func (*ServiceImage) ProtoMessage() {}
 
 func (x *ServiceImage) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_image_proto_msgTypes[24]
+	mi := &file_warren_v1_image_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1565,7 +1654,7 @@ func (x *ServiceImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceImage.ProtoReflect.Descriptor instead.
 func (*ServiceImage) Descriptor() ([]byte, []int) {
-	return file_warren_v1_image_proto_rawDescGZIP(), []int{24}
+	return file_warren_v1_image_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ServiceImage) GetService() string {
@@ -1649,7 +1738,7 @@ var File_warren_v1_image_proto protoreflect.FileDescriptor
 
 const file_warren_v1_image_proto_rawDesc = "" +
 	"\n" +
-	"\x15warren/v1/image.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\"\xd9\x02\n" +
+	"\x15warren/v1/image.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\"\x87\x03\n" +
 	"\x05Image\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x1d\n" +
@@ -1664,29 +1753,38 @@ const file_warren_v1_image_proto_rawDesc = "" +
 	"\x05stack\x18\t \x01(\tR\x05stack\x12\x1f\n" +
 	"\vattached_to\x18\n" +
 	" \x01(\tR\n" +
-	"attachedTo\"L\n" +
+	"attachedTo\x12,\n" +
+	"\tpushed_as\x18\v \x01(\x0e2\x0f.warren.v1.RoleR\bpushedAs\"L\n" +
 	"\tImageBlob\x12 \n" +
 	"\x06digest\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x06digest\x12\x1d\n" +
 	"\n" +
-	"size_bytes\x18\x02 \x01(\x04R\tsizeBytes\"f\n" +
+	"size_bytes\x18\x02 \x01(\x04R\tsizeBytes\"\x84\x01\n" +
 	"\n" +
 	"ImageEntry\x12&\n" +
 	"\x05image\x18\x01 \x01(\v2\x10.warren.v1.ImageR\x05image\x12\x1a\n" +
 	"\bservices\x18\x02 \x03(\tR\bservices\x12\x14\n" +
-	"\x05nodes\x18\x03 \x03(\tR\x05nodes\"y\n" +
+	"\x05nodes\x18\x03 \x03(\tR\x05nodes\x12\x1c\n" +
+	"\tschedules\x18\x04 \x03(\tR\tschedules\"y\n" +
 	"\x11ListImagesRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x12(\n" +
 	"\n" +
 	"repository\x18\x03 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\n" +
-	"repository\"\xab\x01\n" +
+	"repository\"\xdf\x01\n" +
 	"\x12ListImagesResponse\x12-\n" +
 	"\x06images\x18\x01 \x03(\v2\x15.warren.v1.ImageEntryR\x06images\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1d\n" +
 	"\n" +
 	"used_bytes\x18\x03 \x01(\x04R\tusedBytes\x12\x1f\n" +
 	"\vlimit_bytes\x18\x04 \x01(\x04R\n" +
+	"limitBytes\x122\n" +
+	"\x06stacks\x18\x05 \x03(\v2\x1a.warren.v1.StackImageSpaceR\x06stacks\"g\n" +
+	"\x0fStackImageSpace\x12\x14\n" +
+	"\x05stack\x18\x01 \x01(\tR\x05stack\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x02 \x01(\x04R\tusedBytes\x12\x1f\n" +
+	"\vlimit_bytes\x18\x03 \x01(\x04R\n" +
 	"limitBytes\"1\n" +
 	"\x0fGetImageRequest\x12\x1e\n" +
 	"\x04name\x18\x01 \x01(\tB\n" +
@@ -1836,86 +1934,90 @@ func file_warren_v1_image_proto_rawDescGZIP() []byte {
 	return file_warren_v1_image_proto_rawDescData
 }
 
-var file_warren_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_warren_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_warren_v1_image_proto_goTypes = []any{
 	(*Image)(nil),                   // 0: warren.v1.Image
 	(*ImageBlob)(nil),               // 1: warren.v1.ImageBlob
 	(*ImageEntry)(nil),              // 2: warren.v1.ImageEntry
 	(*ListImagesRequest)(nil),       // 3: warren.v1.ListImagesRequest
 	(*ListImagesResponse)(nil),      // 4: warren.v1.ListImagesResponse
-	(*GetImageRequest)(nil),         // 5: warren.v1.GetImageRequest
-	(*GetImageResponse)(nil),        // 6: warren.v1.GetImageResponse
-	(*DeleteImageRequest)(nil),      // 7: warren.v1.DeleteImageRequest
-	(*DeleteImageResponse)(nil),     // 8: warren.v1.DeleteImageResponse
-	(*CheckBlobsRequest)(nil),       // 9: warren.v1.CheckBlobsRequest
-	(*CheckBlobsResponse)(nil),      // 10: warren.v1.CheckBlobsResponse
-	(*GetUploadRequest)(nil),        // 11: warren.v1.GetUploadRequest
-	(*GetUploadResponse)(nil),       // 12: warren.v1.GetUploadResponse
-	(*UploadBlobRequest)(nil),       // 13: warren.v1.UploadBlobRequest
-	(*UploadStart)(nil),             // 14: warren.v1.UploadStart
-	(*UploadBlobResponse)(nil),      // 15: warren.v1.UploadBlobResponse
-	(*ReadBlobRequest)(nil),         // 16: warren.v1.ReadBlobRequest
-	(*ReadBlobResponse)(nil),        // 17: warren.v1.ReadBlobResponse
-	(*PushManifestRequest)(nil),     // 18: warren.v1.PushManifestRequest
-	(*PushManifestResponse)(nil),    // 19: warren.v1.PushManifestResponse
-	(*ResolveImageRequest)(nil),     // 20: warren.v1.ResolveImageRequest
-	(*ResolveImageResponse)(nil),    // 21: warren.v1.ResolveImageResponse
-	(*ListNewerImagesRequest)(nil),  // 22: warren.v1.ListNewerImagesRequest
-	(*ListNewerImagesResponse)(nil), // 23: warren.v1.ListNewerImagesResponse
-	(*ServiceImage)(nil),            // 24: warren.v1.ServiceImage
-	(*Meta)(nil),                    // 25: warren.v1.Meta
-	(*timestamppb.Timestamp)(nil),   // 26: google.protobuf.Timestamp
-	(*RegistryLogin)(nil),           // 27: warren.v1.RegistryLogin
-	(*NewerImage)(nil),              // 28: warren.v1.NewerImage
-	(*AutoUpdate)(nil),              // 29: warren.v1.AutoUpdate
-	(*FailedImage)(nil),             // 30: warren.v1.FailedImage
-	(*UpdateObstacle)(nil),          // 31: warren.v1.UpdateObstacle
+	(*StackImageSpace)(nil),         // 5: warren.v1.StackImageSpace
+	(*GetImageRequest)(nil),         // 6: warren.v1.GetImageRequest
+	(*GetImageResponse)(nil),        // 7: warren.v1.GetImageResponse
+	(*DeleteImageRequest)(nil),      // 8: warren.v1.DeleteImageRequest
+	(*DeleteImageResponse)(nil),     // 9: warren.v1.DeleteImageResponse
+	(*CheckBlobsRequest)(nil),       // 10: warren.v1.CheckBlobsRequest
+	(*CheckBlobsResponse)(nil),      // 11: warren.v1.CheckBlobsResponse
+	(*GetUploadRequest)(nil),        // 12: warren.v1.GetUploadRequest
+	(*GetUploadResponse)(nil),       // 13: warren.v1.GetUploadResponse
+	(*UploadBlobRequest)(nil),       // 14: warren.v1.UploadBlobRequest
+	(*UploadStart)(nil),             // 15: warren.v1.UploadStart
+	(*UploadBlobResponse)(nil),      // 16: warren.v1.UploadBlobResponse
+	(*ReadBlobRequest)(nil),         // 17: warren.v1.ReadBlobRequest
+	(*ReadBlobResponse)(nil),        // 18: warren.v1.ReadBlobResponse
+	(*PushManifestRequest)(nil),     // 19: warren.v1.PushManifestRequest
+	(*PushManifestResponse)(nil),    // 20: warren.v1.PushManifestResponse
+	(*ResolveImageRequest)(nil),     // 21: warren.v1.ResolveImageRequest
+	(*ResolveImageResponse)(nil),    // 22: warren.v1.ResolveImageResponse
+	(*ListNewerImagesRequest)(nil),  // 23: warren.v1.ListNewerImagesRequest
+	(*ListNewerImagesResponse)(nil), // 24: warren.v1.ListNewerImagesResponse
+	(*ServiceImage)(nil),            // 25: warren.v1.ServiceImage
+	(*Meta)(nil),                    // 26: warren.v1.Meta
+	(*timestamppb.Timestamp)(nil),   // 27: google.protobuf.Timestamp
+	(Role)(0),                       // 28: warren.v1.Role
+	(*RegistryLogin)(nil),           // 29: warren.v1.RegistryLogin
+	(*NewerImage)(nil),              // 30: warren.v1.NewerImage
+	(*AutoUpdate)(nil),              // 31: warren.v1.AutoUpdate
+	(*FailedImage)(nil),             // 32: warren.v1.FailedImage
+	(*UpdateObstacle)(nil),          // 33: warren.v1.UpdateObstacle
 }
 var file_warren_v1_image_proto_depIdxs = []int32{
-	25, // 0: warren.v1.Image.meta:type_name -> warren.v1.Meta
+	26, // 0: warren.v1.Image.meta:type_name -> warren.v1.Meta
 	1,  // 1: warren.v1.Image.blobs:type_name -> warren.v1.ImageBlob
-	26, // 2: warren.v1.Image.pushed_at:type_name -> google.protobuf.Timestamp
-	0,  // 3: warren.v1.ImageEntry.image:type_name -> warren.v1.Image
-	2,  // 4: warren.v1.ListImagesResponse.images:type_name -> warren.v1.ImageEntry
-	2,  // 5: warren.v1.GetImageResponse.entry:type_name -> warren.v1.ImageEntry
-	0,  // 6: warren.v1.DeleteImageResponse.image:type_name -> warren.v1.Image
-	1,  // 7: warren.v1.CheckBlobsResponse.blobs:type_name -> warren.v1.ImageBlob
-	14, // 8: warren.v1.UploadBlobRequest.start:type_name -> warren.v1.UploadStart
-	1,  // 9: warren.v1.ReadBlobResponse.blob:type_name -> warren.v1.ImageBlob
-	0,  // 10: warren.v1.PushManifestResponse.image:type_name -> warren.v1.Image
-	27, // 11: warren.v1.ResolveImageRequest.login:type_name -> warren.v1.RegistryLogin
-	24, // 12: warren.v1.ListNewerImagesResponse.services:type_name -> warren.v1.ServiceImage
-	28, // 13: warren.v1.ServiceImage.newer:type_name -> warren.v1.NewerImage
-	26, // 14: warren.v1.ServiceImage.checked_at:type_name -> google.protobuf.Timestamp
-	29, // 15: warren.v1.ServiceImage.auto_update:type_name -> warren.v1.AutoUpdate
-	30, // 16: warren.v1.ServiceImage.failed:type_name -> warren.v1.FailedImage
-	28, // 17: warren.v1.ServiceImage.skipped:type_name -> warren.v1.NewerImage
-	31, // 18: warren.v1.ServiceImage.obstacle:type_name -> warren.v1.UpdateObstacle
-	20, // 19: warren.v1.ImageService.ResolveImage:input_type -> warren.v1.ResolveImageRequest
-	22, // 20: warren.v1.ImageService.ListNewerImages:input_type -> warren.v1.ListNewerImagesRequest
-	3,  // 21: warren.v1.ImageService.ListImages:input_type -> warren.v1.ListImagesRequest
-	5,  // 22: warren.v1.ImageService.GetImage:input_type -> warren.v1.GetImageRequest
-	7,  // 23: warren.v1.ImageService.DeleteImage:input_type -> warren.v1.DeleteImageRequest
-	9,  // 24: warren.v1.ImageService.CheckBlobs:input_type -> warren.v1.CheckBlobsRequest
-	11, // 25: warren.v1.ImageService.GetUpload:input_type -> warren.v1.GetUploadRequest
-	13, // 26: warren.v1.ImageService.UploadBlob:input_type -> warren.v1.UploadBlobRequest
-	16, // 27: warren.v1.ImageService.ReadBlob:input_type -> warren.v1.ReadBlobRequest
-	18, // 28: warren.v1.ImageService.PushManifest:input_type -> warren.v1.PushManifestRequest
-	21, // 29: warren.v1.ImageService.ResolveImage:output_type -> warren.v1.ResolveImageResponse
-	23, // 30: warren.v1.ImageService.ListNewerImages:output_type -> warren.v1.ListNewerImagesResponse
-	4,  // 31: warren.v1.ImageService.ListImages:output_type -> warren.v1.ListImagesResponse
-	6,  // 32: warren.v1.ImageService.GetImage:output_type -> warren.v1.GetImageResponse
-	8,  // 33: warren.v1.ImageService.DeleteImage:output_type -> warren.v1.DeleteImageResponse
-	10, // 34: warren.v1.ImageService.CheckBlobs:output_type -> warren.v1.CheckBlobsResponse
-	12, // 35: warren.v1.ImageService.GetUpload:output_type -> warren.v1.GetUploadResponse
-	15, // 36: warren.v1.ImageService.UploadBlob:output_type -> warren.v1.UploadBlobResponse
-	17, // 37: warren.v1.ImageService.ReadBlob:output_type -> warren.v1.ReadBlobResponse
-	19, // 38: warren.v1.ImageService.PushManifest:output_type -> warren.v1.PushManifestResponse
-	29, // [29:39] is the sub-list for method output_type
-	19, // [19:29] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	27, // 2: warren.v1.Image.pushed_at:type_name -> google.protobuf.Timestamp
+	28, // 3: warren.v1.Image.pushed_as:type_name -> warren.v1.Role
+	0,  // 4: warren.v1.ImageEntry.image:type_name -> warren.v1.Image
+	2,  // 5: warren.v1.ListImagesResponse.images:type_name -> warren.v1.ImageEntry
+	5,  // 6: warren.v1.ListImagesResponse.stacks:type_name -> warren.v1.StackImageSpace
+	2,  // 7: warren.v1.GetImageResponse.entry:type_name -> warren.v1.ImageEntry
+	0,  // 8: warren.v1.DeleteImageResponse.image:type_name -> warren.v1.Image
+	1,  // 9: warren.v1.CheckBlobsResponse.blobs:type_name -> warren.v1.ImageBlob
+	15, // 10: warren.v1.UploadBlobRequest.start:type_name -> warren.v1.UploadStart
+	1,  // 11: warren.v1.ReadBlobResponse.blob:type_name -> warren.v1.ImageBlob
+	0,  // 12: warren.v1.PushManifestResponse.image:type_name -> warren.v1.Image
+	29, // 13: warren.v1.ResolveImageRequest.login:type_name -> warren.v1.RegistryLogin
+	25, // 14: warren.v1.ListNewerImagesResponse.services:type_name -> warren.v1.ServiceImage
+	30, // 15: warren.v1.ServiceImage.newer:type_name -> warren.v1.NewerImage
+	27, // 16: warren.v1.ServiceImage.checked_at:type_name -> google.protobuf.Timestamp
+	31, // 17: warren.v1.ServiceImage.auto_update:type_name -> warren.v1.AutoUpdate
+	32, // 18: warren.v1.ServiceImage.failed:type_name -> warren.v1.FailedImage
+	30, // 19: warren.v1.ServiceImage.skipped:type_name -> warren.v1.NewerImage
+	33, // 20: warren.v1.ServiceImage.obstacle:type_name -> warren.v1.UpdateObstacle
+	21, // 21: warren.v1.ImageService.ResolveImage:input_type -> warren.v1.ResolveImageRequest
+	23, // 22: warren.v1.ImageService.ListNewerImages:input_type -> warren.v1.ListNewerImagesRequest
+	3,  // 23: warren.v1.ImageService.ListImages:input_type -> warren.v1.ListImagesRequest
+	6,  // 24: warren.v1.ImageService.GetImage:input_type -> warren.v1.GetImageRequest
+	8,  // 25: warren.v1.ImageService.DeleteImage:input_type -> warren.v1.DeleteImageRequest
+	10, // 26: warren.v1.ImageService.CheckBlobs:input_type -> warren.v1.CheckBlobsRequest
+	12, // 27: warren.v1.ImageService.GetUpload:input_type -> warren.v1.GetUploadRequest
+	14, // 28: warren.v1.ImageService.UploadBlob:input_type -> warren.v1.UploadBlobRequest
+	17, // 29: warren.v1.ImageService.ReadBlob:input_type -> warren.v1.ReadBlobRequest
+	19, // 30: warren.v1.ImageService.PushManifest:input_type -> warren.v1.PushManifestRequest
+	22, // 31: warren.v1.ImageService.ResolveImage:output_type -> warren.v1.ResolveImageResponse
+	24, // 32: warren.v1.ImageService.ListNewerImages:output_type -> warren.v1.ListNewerImagesResponse
+	4,  // 33: warren.v1.ImageService.ListImages:output_type -> warren.v1.ListImagesResponse
+	7,  // 34: warren.v1.ImageService.GetImage:output_type -> warren.v1.GetImageResponse
+	9,  // 35: warren.v1.ImageService.DeleteImage:output_type -> warren.v1.DeleteImageResponse
+	11, // 36: warren.v1.ImageService.CheckBlobs:output_type -> warren.v1.CheckBlobsResponse
+	13, // 37: warren.v1.ImageService.GetUpload:output_type -> warren.v1.GetUploadResponse
+	16, // 38: warren.v1.ImageService.UploadBlob:output_type -> warren.v1.UploadBlobResponse
+	18, // 39: warren.v1.ImageService.ReadBlob:output_type -> warren.v1.ReadBlobResponse
+	20, // 40: warren.v1.ImageService.PushManifest:output_type -> warren.v1.PushManifestResponse
+	31, // [31:41] is the sub-list for method output_type
+	21, // [21:31] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_image_proto_init() }
@@ -1927,14 +2029,14 @@ func file_warren_v1_image_proto_init() {
 	file_warren_v1_meta_proto_init()
 	file_warren_v1_secret_proto_init()
 	file_warren_v1_service_proto_init()
-	file_warren_v1_image_proto_msgTypes[14].OneofWrappers = []any{}
+	file_warren_v1_image_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_image_proto_rawDesc), len(file_warren_v1_image_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1003,7 +1003,9 @@ type CreateScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Spec  *ScheduleSpec          `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
 	// Change nothing, and only check the spec.
-	DryRun        bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// The same as in CreateServiceRequest.
+	ChosenImages  []string `protobuf:"bytes,3,rep,name=chosen_images,json=chosenImages,proto3" json:"chosen_images,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1050,6 +1052,13 @@ func (x *CreateScheduleRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *CreateScheduleRequest) GetChosenImages() []string {
+	if x != nil {
+		return x.ChosenImages
+	}
+	return nil
 }
 
 type CreateScheduleResponse struct {
@@ -1306,7 +1315,9 @@ type UpdateScheduleRequest struct {
 	Spec *ScheduleSpec `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
 	// The version of the schedule that you have read. The update fails with aborted if a user has
 	// changed the schedule since. 0 updates any version.
-	Version       uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	// The same as in CreateServiceRequest.
+	ChosenImages  []string `protobuf:"bytes,3,rep,name=chosen_images,json=chosenImages,proto3" json:"chosen_images,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1353,6 +1364,13 @@ func (x *UpdateScheduleRequest) GetVersion() uint64 {
 		return x.Version
 	}
 	return 0
+}
+
+func (x *UpdateScheduleRequest) GetChosenImages() []string {
+	if x != nil {
+		return x.ChosenImages
+	}
+	return nil
 }
 
 type UpdateScheduleResponse struct {
@@ -1674,10 +1692,11 @@ const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\x04node\x18\r \x01(\tR\x04node\x12\x17\n" +
 	"\adata_id\x18\x0e \x01(\tR\x06dataId\x12\x18\n" +
 	"\amanager\x18\x0f \x01(\tR\amanager\x12\x16\n" +
-	"\x06volume\x18\x10 \x01(\tR\x06volume\"e\n" +
+	"\x06volume\x18\x10 \x01(\tR\x06volume\"\x95\x01\n" +
 	"\x15CreateScheduleRequest\x123\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.warren.v1.ScheduleSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x17\n" +
-	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"e\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12.\n" +
+	"\rchosen_images\x18\x03 \x03(\tB\t\xbaH\x06\x92\x01\x03\x10\x90NR\fchosenImages\"e\n" +
 	"\x16CreateScheduleResponse\x12/\n" +
 	"\bschedule\x18\x01 \x01(\v2\x13.warren.v1.ScheduleR\bschedule\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"f\n" +
@@ -1692,10 +1711,11 @@ const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x04name\"F\n" +
 	"\x13GetScheduleResponse\x12/\n" +
-	"\bschedule\x18\x01 \x01(\v2\x13.warren.v1.ScheduleR\bschedule\"f\n" +
+	"\bschedule\x18\x01 \x01(\v2\x13.warren.v1.ScheduleR\bschedule\"\x96\x01\n" +
 	"\x15UpdateScheduleRequest\x123\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.warren.v1.ScheduleSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"e\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12.\n" +
+	"\rchosen_images\x18\x03 \x03(\tB\t\xbaH\x06\x92\x01\x03\x10\x90NR\fchosenImages\"e\n" +
 	"\x16UpdateScheduleResponse\x12/\n" +
 	"\bschedule\x18\x01 \x01(\v2\x13.warren.v1.ScheduleR\bschedule\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"4\n" +

@@ -56,6 +56,8 @@ const (
 	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_IMAGE_FAILED UpdateObstacleCode = 13
 	// Each newer image is deleted before it reaches the minimum age.
 	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_IMAGES_DELETED UpdateObstacleCode = 14
+	// The user who pushed the image has fewer rights than the service's program.
+	UpdateObstacleCode_UPDATE_OBSTACLE_CODE_PUSHED_WITH_FEWER_RIGHTS UpdateObstacleCode = 15
 )
 
 // Enum value maps for UpdateObstacleCode.
@@ -76,23 +78,25 @@ var (
 		12: "UPDATE_OBSTACLE_CODE_PLATFORM_MISSING",
 		13: "UPDATE_OBSTACLE_CODE_IMAGE_FAILED",
 		14: "UPDATE_OBSTACLE_CODE_IMAGES_DELETED",
+		15: "UPDATE_OBSTACLE_CODE_PUSHED_WITH_FEWER_RIGHTS",
 	}
 	UpdateObstacleCode_value = map[string]int32{
-		"UPDATE_OBSTACLE_CODE_UNSPECIFIED":           0,
-		"UPDATE_OBSTACLE_CODE_REGISTRY_FAILED":       1,
-		"UPDATE_OBSTACLE_CODE_DENIED":                2,
-		"UPDATE_OBSTACLE_CODE_TAG_MISSING":           3,
-		"UPDATE_OBSTACLE_CODE_TAGS_NOT_LISTED":       4,
-		"UPDATE_OBSTACLE_CODE_TAG_NOT_COMPARABLE":    5,
-		"UPDATE_OBSTACLE_CODE_PINNED":                6,
-		"UPDATE_OBSTACLE_CODE_MIN_AGE":               7,
-		"UPDATE_OBSTACLE_CODE_WINDOW":                8,
-		"UPDATE_OBSTACLE_CODE_AWAITS_SERVICE":        9,
-		"UPDATE_OBSTACLE_CODE_DEPENDENCY_FAILED":     10,
-		"UPDATE_OBSTACLE_CODE_MIGRATION_NOT_UPDATED": 11,
-		"UPDATE_OBSTACLE_CODE_PLATFORM_MISSING":      12,
-		"UPDATE_OBSTACLE_CODE_IMAGE_FAILED":          13,
-		"UPDATE_OBSTACLE_CODE_IMAGES_DELETED":        14,
+		"UPDATE_OBSTACLE_CODE_UNSPECIFIED":              0,
+		"UPDATE_OBSTACLE_CODE_REGISTRY_FAILED":          1,
+		"UPDATE_OBSTACLE_CODE_DENIED":                   2,
+		"UPDATE_OBSTACLE_CODE_TAG_MISSING":              3,
+		"UPDATE_OBSTACLE_CODE_TAGS_NOT_LISTED":          4,
+		"UPDATE_OBSTACLE_CODE_TAG_NOT_COMPARABLE":       5,
+		"UPDATE_OBSTACLE_CODE_PINNED":                   6,
+		"UPDATE_OBSTACLE_CODE_MIN_AGE":                  7,
+		"UPDATE_OBSTACLE_CODE_WINDOW":                   8,
+		"UPDATE_OBSTACLE_CODE_AWAITS_SERVICE":           9,
+		"UPDATE_OBSTACLE_CODE_DEPENDENCY_FAILED":        10,
+		"UPDATE_OBSTACLE_CODE_MIGRATION_NOT_UPDATED":    11,
+		"UPDATE_OBSTACLE_CODE_PLATFORM_MISSING":         12,
+		"UPDATE_OBSTACLE_CODE_IMAGE_FAILED":             13,
+		"UPDATE_OBSTACLE_CODE_IMAGES_DELETED":           14,
+		"UPDATE_OBSTACLE_CODE_PUSHED_WITH_FEWER_RIGHTS": 15,
 	}
 )
 
@@ -3261,8 +3265,12 @@ func (x *ServiceEntry) GetCondition() *Condition {
 }
 
 type CreateServiceRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Spec          *ServiceSpec           `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Spec  *ServiceSpec           `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
+	// The images in the request whose digests the user has written, such as agent:1@sha256:…. Clients add
+	// digests to tags by themselves, so such a digest alone is not the user's choice. A program gets an
+	// image that somebody with fewer rights has pushed only if it is listed here, or is named without a tag.
+	ChosenImages  []string `protobuf:"bytes,2,rep,name=chosen_images,json=chosenImages,proto3" json:"chosen_images,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3300,6 +3308,13 @@ func (*CreateServiceRequest) Descriptor() ([]byte, []int) {
 func (x *CreateServiceRequest) GetSpec() *ServiceSpec {
 	if x != nil {
 		return x.Spec
+	}
+	return nil
+}
+
+func (x *CreateServiceRequest) GetChosenImages() []string {
+	if x != nil {
+		return x.ChosenImages
 	}
 	return nil
 }
@@ -3567,7 +3582,9 @@ type UpdateServiceRequest struct {
 	RecordUnchanged bool `protobuf:"varint,5,opt,name=record_unchanged,json=recordUnchanged,proto3" json:"record_unchanged,omitempty"`
 	// What the rollout of this update does not wait for. If the update creates no revision, this applies
 	// to the rollout that is in progress.
-	Overrides     *RolloutOverrides `protobuf:"bytes,6,opt,name=overrides,proto3" json:"overrides,omitempty"`
+	Overrides *RolloutOverrides `protobuf:"bytes,6,opt,name=overrides,proto3" json:"overrides,omitempty"`
+	// The same as in CreateServiceRequest.
+	ChosenImages  []string `protobuf:"bytes,7,rep,name=chosen_images,json=chosenImages,proto3" json:"chosen_images,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3640,6 +3657,13 @@ func (x *UpdateServiceRequest) GetRecordUnchanged() bool {
 func (x *UpdateServiceRequest) GetOverrides() *RolloutOverrides {
 	if x != nil {
 		return x.Overrides
+	}
+	return nil
+}
+
+func (x *UpdateServiceRequest) GetChosenImages() []string {
+	if x != nil {
+		return x.ChosenImages
 	}
 	return nil
 }
@@ -5232,9 +5256,10 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\x126\n" +
 	"\bprogress\x18\x02 \x01(\v2\x1a.warren.v1.ServiceProgressR\bprogress\x12!\n" +
 	"\fipv6_address\x18\x03 \x01(\tR\vipv6Address\x122\n" +
-	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\"J\n" +
+	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\"z\n" +
 	"\x14CreateServiceRequest\x122\n" +
-	"\x04spec\x18\x01 \x01(\v2\x16.warren.v1.ServiceSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\"a\n" +
+	"\x04spec\x18\x01 \x01(\v2\x16.warren.v1.ServiceSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12.\n" +
+	"\rchosen_images\x18\x02 \x03(\tB\t\xbaH\x06\x92\x01\x03\x10\x90NR\fchosenImages\"a\n" +
 	"\x15CreateServiceResponse\x12,\n" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"e\n" +
@@ -5249,7 +5274,7 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"C\n" +
 	"\x12GetServiceResponse\x12-\n" +
-	"\x05entry\x18\x01 \x01(\v2\x17.warren.v1.ServiceEntryR\x05entry\"\x81\x02\n" +
+	"\x05entry\x18\x01 \x01(\v2\x17.warren.v1.ServiceEntryR\x05entry\"\xb1\x02\n" +
 	"\x14UpdateServiceRequest\x12\x1c\n" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\x122\n" +
@@ -5257,7 +5282,8 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x17\n" +
 	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12)\n" +
 	"\x10record_unchanged\x18\x05 \x01(\bR\x0frecordUnchanged\x129\n" +
-	"\toverrides\x18\x06 \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\"\x8d\x01\n" +
+	"\toverrides\x18\x06 \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\x12.\n" +
+	"\rchosen_images\x18\a \x03(\tB\t\xbaH\x06\x92\x01\x03\x10\x90NR\fchosenImages\"\x8d\x01\n" +
 	"\x15UpdateServiceResponse\x12,\n" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12*\n" +
@@ -5342,7 +5368,7 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\x126\n" +
 	"\bprogress\x18\x02 \x01(\v2\x1a.warren.v1.ServiceProgressR\bprogress\x12\x18\n" +
 	"\aremoved\x18\x03 \x01(\bR\aremoved\x122\n" +
-	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition*\xe6\x04\n" +
+	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition*\x99\x05\n" +
 	"\x12UpdateObstacleCode\x12$\n" +
 	" UPDATE_OBSTACLE_CODE_UNSPECIFIED\x10\x00\x12(\n" +
 	"$UPDATE_OBSTACLE_CODE_REGISTRY_FAILED\x10\x01\x12\x1f\n" +
@@ -5359,7 +5385,8 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"*UPDATE_OBSTACLE_CODE_MIGRATION_NOT_UPDATED\x10\v\x12)\n" +
 	"%UPDATE_OBSTACLE_CODE_PLATFORM_MISSING\x10\f\x12%\n" +
 	"!UPDATE_OBSTACLE_CODE_IMAGE_FAILED\x10\r\x12'\n" +
-	"#UPDATE_OBSTACLE_CODE_IMAGES_DELETED\x10\x0e*\xb6\x01\n" +
+	"#UPDATE_OBSTACLE_CODE_IMAGES_DELETED\x10\x0e\x121\n" +
+	"-UPDATE_OBSTACLE_CODE_PUSHED_WITH_FEWER_RIGHTS\x10\x0f*\xb6\x01\n" +
 	"\fRolloutState\x12\x1d\n" +
 	"\x19ROLLOUT_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15ROLLOUT_STATE_RUNNING\x10\x01\x12\x18\n" +

@@ -780,7 +780,9 @@ type DeployStackRequest struct {
 	// changed one of these services since then.
 	Versions map[string]uint64 `protobuf:"bytes,9,rep,name=versions,proto3" json:"versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// The same as in UpdateServiceRequest, for all services of the deploy.
-	Overrides     *RolloutOverrides `protobuf:"bytes,10,opt,name=overrides,proto3" json:"overrides,omitempty"`
+	Overrides *RolloutOverrides `protobuf:"bytes,10,opt,name=overrides,proto3" json:"overrides,omitempty"`
+	// The same as in CreateServiceRequest.
+	ChosenImages  []string `protobuf:"bytes,11,rep,name=chosen_images,json=chosenImages,proto3" json:"chosen_images,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -881,6 +883,13 @@ func (x *DeployStackRequest) GetVersions() map[string]uint64 {
 func (x *DeployStackRequest) GetOverrides() *RolloutOverrides {
 	if x != nil {
 		return x.Overrides
+	}
+	return nil
+}
+
+func (x *DeployStackRequest) GetChosenImages() []string {
+	if x != nil {
+		return x.ChosenImages
 	}
 	return nil
 }
@@ -1807,7 +1816,7 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x06action\x18\x03 \x01(\x0e2\x16.warren.v1.StackActionR\x06action\x12.\n" +
 	"\x06before\x18\x04 \x01(\v2\x16.warren.v1.ServiceSpecR\x06before\x12,\n" +
 	"\x05after\x18\x05 \x01(\v2\x16.warren.v1.ServiceSpecR\x05after\x12%\n" +
-	"\x0ereplaces_tasks\x18\x06 \x01(\bR\rreplacesTasks\"\xb4\x04\n" +
+	"\x0ereplaces_tasks\x18\x06 \x01(\bR\rreplacesTasks\"\xe4\x04\n" +
 	"\x12DeployStackRequest\x122\n" +
 	"\x04name\x18\x01 \x01(\tB\x1e\xbaH\x1br\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$R\x04name\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.warren.v1.StackSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x14\n" +
@@ -1819,7 +1828,8 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x04part\x18\b \x01(\bR\x04part\x12R\n" +
 	"\bversions\x18\t \x03(\v2+.warren.v1.DeployStackRequest.VersionsEntryB\t\xbaH\x06\x9a\x01\x03\x10\xe8\aR\bversions\x129\n" +
 	"\toverrides\x18\n" +
-	" \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\x1a;\n" +
+	" \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\x12.\n" +
+	"\rchosen_images\x18\v \x03(\tB\t\xbaH\x06\x92\x01\x03\x10\x90NR\fchosenImages\x1a;\n" +
 	"\rVersionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"P\n" +

@@ -135,14 +135,16 @@ type ImageServiceClient interface {
 	ListNewerImages(context.Context, *v1.ListNewerImagesRequest) (*v1.ListNewerImagesResponse, error)
 	// Returns the pushed images, sorted by name.
 	ListImages(context.Context, *v1.ListImagesRequest) (*v1.ListImagesResponse, error)
-	// Returns a pushed image.
+	// Returns a pushed image. Of images that belong to all stacks, users of a stack get only the digest and
+	// the platforms. Images of other stacks do not exist for them.
 	GetImage(context.Context, *v1.GetImageRequest) (*v1.GetImageResponse, error)
 	// Deletes the name of a pushed image. Afterwards, the name means the registry's image again. Nodes
 	// delete the blobs when no task needs them. With the last name of an image, its signatures and other
-	// artifacts are deleted, too. Fails with failed_precondition if a service uses the
-	// image, unless `force` is set.
+	// artifacts are deleted, too. Fails with failed_precondition if a service or a schedule
+	// uses the image, unless `force` is set.
 	DeleteImage(context.Context, *v1.DeleteImageRequest) (*v1.DeleteImageResponse, error)
-	// Returns which blobs need not be pushed to a repository, because a node has them already.
+	// Returns which blobs need not be pushed to a repository, because a node has them already. Only
+	// blobs that the caller may read count: see ReadBlob.
 	CheckBlobs(context.Context, *v1.CheckBlobsRequest) (*v1.CheckBlobsResponse, error)
 	// Returns a new upload, or the state of an existing one. With a digest, the upload continues an
 	// interrupted one of the same blob.
@@ -150,7 +152,8 @@ type ImageServiceClient interface {
 	// Adds data to an upload, and completes it if the first message names the digest of the blob. Nodes
 	// keep the data of an incomplete upload for a day.
 	UploadBlob(context.Context) (ImageServiceUploadBlobClientStream, error)
-	// Sends a blob of a pushed image.
+	// Sends a blob of a pushed image. Users of a stack can read only the blobs of the stack's images, and
+	// those that users of the stack have uploaded.
 	ReadBlob(context.Context, *v1.ReadBlobRequest) (ImageServiceReadBlobClientStream, error)
 	// Stores a manifest or an index whose blobs were all pushed before. With a tag, it becomes the image
 	// of this name for the whole cluster.
@@ -224,14 +227,16 @@ type ImageServiceHandler interface {
 	ListNewerImages(context.Context, *v1.ListNewerImagesRequest) (*v1.ListNewerImagesResponse, error)
 	// Returns the pushed images, sorted by name.
 	ListImages(context.Context, *v1.ListImagesRequest) (*v1.ListImagesResponse, error)
-	// Returns a pushed image.
+	// Returns a pushed image. Of images that belong to all stacks, users of a stack get only the digest and
+	// the platforms. Images of other stacks do not exist for them.
 	GetImage(context.Context, *v1.GetImageRequest) (*v1.GetImageResponse, error)
 	// Deletes the name of a pushed image. Afterwards, the name means the registry's image again. Nodes
 	// delete the blobs when no task needs them. With the last name of an image, its signatures and other
-	// artifacts are deleted, too. Fails with failed_precondition if a service uses the
-	// image, unless `force` is set.
+	// artifacts are deleted, too. Fails with failed_precondition if a service or a schedule
+	// uses the image, unless `force` is set.
 	DeleteImage(context.Context, *v1.DeleteImageRequest) (*v1.DeleteImageResponse, error)
-	// Returns which blobs need not be pushed to a repository, because a node has them already.
+	// Returns which blobs need not be pushed to a repository, because a node has them already. Only
+	// blobs that the caller may read count: see ReadBlob.
 	CheckBlobs(context.Context, *v1.CheckBlobsRequest) (*v1.CheckBlobsResponse, error)
 	// Returns a new upload, or the state of an existing one. With a digest, the upload continues an
 	// interrupted one of the same blob.
@@ -239,7 +244,8 @@ type ImageServiceHandler interface {
 	// Adds data to an upload, and completes it if the first message names the digest of the blob. Nodes
 	// keep the data of an incomplete upload for a day.
 	UploadBlob(context.Context, ImageServiceUploadBlobServerStream) (*v1.UploadBlobResponse, error)
-	// Sends a blob of a pushed image.
+	// Sends a blob of a pushed image. Users of a stack can read only the blobs of the stack's images, and
+	// those that users of the stack have uploaded.
 	ReadBlob(context.Context, *v1.ReadBlobRequest, ImageServiceReadBlobServerStream) error
 	// Stores a manifest or an index whose blobs were all pushed before. With a tag, it becomes the image
 	// of this name for the whole cluster.

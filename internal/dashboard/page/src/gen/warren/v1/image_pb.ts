@@ -6,6 +6,7 @@ import type { GenFile, GenMessage, GenService } from "@bufbuild/protobuf/codegen
 import { fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf/codegenv2";
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import { file_google_protobuf_timestamp } from "@bufbuild/protobuf/wkt";
+import type { Role } from "./access_pb.ts";
 import { file_warren_v1_access } from "./access_pb.ts";
 import type { Meta } from "./meta_pb.ts";
 import { file_warren_v1_meta } from "./meta_pb.ts";
@@ -19,7 +20,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/image.proto.
  */
 export const file_warren_v1_image: GenFile = /*@__PURE__*/
-  fileDesc("ChV3YXJyZW4vdjEvaW1hZ2UucHJvdG8SCXdhcnJlbi52MSL8AQoFSW1hZ2USHQoEbWV0YRgBIAEoCzIPLndhcnJlbi52MS5NZXRhEg4KBmRpZ2VzdBgCIAEoCRISCgptZWRpYV90eXBlGAMgASgJEhEKCXBsYXRmb3JtcxgEIAMoCRIjCgVibG9icxgFIAMoCzIULndhcnJlbi52MS5JbWFnZUJsb2ISEgoKc2l6ZV9ieXRlcxgGIAEoBBIRCglwdXNoZWRfYnkYByABKAkSLQoJcHVzaGVkX2F0GAggASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBINCgVzdGFjaxgJIAEoCRITCgthdHRhY2hlZF90bxgKIAEoCSIvCglJbWFnZUJsb2ISDgoGZGlnZXN0GAEgASgJEhIKCnNpemVfYnl0ZXMYAiABKAQiTgoKSW1hZ2VFbnRyeRIfCgVpbWFnZRgBIAEoCzIQLndhcnJlbi52MS5JbWFnZRIQCghzZXJ2aWNlcxgCIAMoCRINCgVub2RlcxgDIAMoCSJOChFMaXN0SW1hZ2VzUmVxdWVzdBIRCglwYWdlX3NpemUYASABKA0SEgoKcGFnZV90b2tlbhgCIAEoCRISCgpyZXBvc2l0b3J5GAMgASgJIn0KEkxpc3RJbWFnZXNSZXNwb25zZRIlCgZpbWFnZXMYASADKAsyFS53YXJyZW4udjEuSW1hZ2VFbnRyeRIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAkSEgoKdXNlZF9ieXRlcxgDIAEoBBITCgtsaW1pdF9ieXRlcxgEIAEoBCIfCg9HZXRJbWFnZVJlcXVlc3QSDAoEbmFtZRgBIAEoCSI4ChBHZXRJbWFnZVJlc3BvbnNlEiQKBWVudHJ5GAEgASgLMhUud2FycmVuLnYxLkltYWdlRW50cnkiMQoSRGVsZXRlSW1hZ2VSZXF1ZXN0EgwKBG5hbWUYASABKAkSDQoFZm9yY2UYAiABKAgiNgoTRGVsZXRlSW1hZ2VSZXNwb25zZRIfCgVpbWFnZRgBIAEoCzIQLndhcnJlbi52MS5JbWFnZSI4ChFDaGVja0Jsb2JzUmVxdWVzdBISCgpyZXBvc2l0b3J5GAEgASgJEg8KB2RpZ2VzdHMYAiADKAkiOQoSQ2hlY2tCbG9ic1Jlc3BvbnNlEiMKBWJsb2JzGAEgAygLMhQud2FycmVuLnYxLkltYWdlQmxvYiJGChBHZXRVcGxvYWRSZXF1ZXN0EhIKCnJlcG9zaXRvcnkYASABKAkSDgoGdXBsb2FkGAIgASgJEg4KBmRpZ2VzdBgDIAEoCSIzChFHZXRVcGxvYWRSZXNwb25zZRIOCgZ1cGxvYWQYASABKAkSDgoGb2Zmc2V0GAIgASgEIlYKEVVwbG9hZEJsb2JSZXF1ZXN0EiUKBXN0YXJ0GAEgASgLMhYud2FycmVuLnYxLlVwbG9hZFN0YXJ0EgwKBGRhdGEYAiABKAwSDAoEZG9uZRgDIAEoCCKFAQoLVXBsb2FkU3RhcnQSEgoKcmVwb3NpdG9yeRgBIAEoCRIOCgZ1cGxvYWQYAiABKAkSEwoGb2Zmc2V0GAMgASgESACIAQESDgoGZGlnZXN0GAQgASgJEg4KBmNhbmNlbBgFIAEoCBISCgpzaXplX2J5dGVzGAYgASgEQgkKB19vZmZzZXQiJAoSVXBsb2FkQmxvYlJlc3BvbnNlEg4KBm9mZnNldBgBIAEoBCJrCg9SZWFkQmxvYlJlcXVlc3QSEgoKcmVwb3NpdG9yeRgBIAEoCRIRCglyZWZlcmVuY2UYAiABKAkSDgoGb2Zmc2V0GAMgASgEEg4KBmxlbmd0aBgEIAEoBBIRCglzaXplX29ubHkYBSABKAgiZgoQUmVhZEJsb2JSZXNwb25zZRIiCgRibG9iGAEgASgLMhQud2FycmVuLnYxLkltYWdlQmxvYhISCgptZWRpYV90eXBlGAIgASgJEgwKBGRhdGEYAyABKAwSDAoEZG9uZRgEIAEoCCJsChNQdXNoTWFuaWZlc3RSZXF1ZXN0EhIKCnJlcG9zaXRvcnkYASABKAkSCwoDdGFnGAIgASgJEg4KBmRpZ2VzdBgDIAEoCRISCgptZWRpYV90eXBlGAQgASgJEhAKCG1hbmlmZXN0GAUgASgMIkcKFFB1c2hNYW5pZmVzdFJlc3BvbnNlEg4KBmRpZ2VzdBgBIAEoCRIfCgVpbWFnZRgCIAEoCzIQLndhcnJlbi52MS5JbWFnZSJNChNSZXNvbHZlSW1hZ2VSZXF1ZXN0Eg0KBWltYWdlGAEgASgJEicKBWxvZ2luGAIgASgLMhgud2FycmVuLnYxLlJlZ2lzdHJ5TG9naW4icAoUUmVzb2x2ZUltYWdlUmVzcG9uc2USDQoFaW1hZ2UYASABKAkSEQoJcGxhdGZvcm1zGAIgAygJEg4KBmRpZ2VzdBgDIAEoCRISCgptZWRpYV90eXBlGAQgASgJEhIKCnNpemVfYnl0ZXMYBSABKAQiKgoWTGlzdE5ld2VySW1hZ2VzUmVxdWVzdBIQCghzZXJ2aWNlcxgBIAMoCSJEChdMaXN0TmV3ZXJJbWFnZXNSZXNwb25zZRIpCghzZXJ2aWNlcxgBIAMoCzIXLndhcnJlbi52MS5TZXJ2aWNlSW1hZ2Ui4wIKDFNlcnZpY2VJbWFnZRIPCgdzZXJ2aWNlGAEgASgJEg0KBWltYWdlGAIgASgJEiQKBW5ld2VyGAMgAygLMhUud2FycmVuLnYxLk5ld2VySW1hZ2USLgoKY2hlY2tlZF9hdBgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDwoHcHJvYmxlbRgFIAEoCRIqCgthdXRvX3VwZGF0ZRgGIAEoCzIVLndhcnJlbi52MS5BdXRvVXBkYXRlEiYKBmZhaWxlZBgHIAMoCzIWLndhcnJlbi52MS5GYWlsZWRJbWFnZRIPCgdwYXJ0aWFsGAggASgIEhIKCm90aGVyX3RhZ3MYCSADKAkSJgoHc2tpcHBlZBgKIAMoCzIVLndhcnJlbi52MS5OZXdlckltYWdlEisKCG9ic3RhY2xlGAsgASgLMhkud2FycmVuLnYxLlVwZGF0ZU9ic3RhY2xlMpgHCgxJbWFnZVNlcnZpY2USWQoMUmVzb2x2ZUltYWdlEh4ud2FycmVuLnYxLlJlc29sdmVJbWFnZVJlcXVlc3QaHy53YXJyZW4udjEuUmVzb2x2ZUltYWdlUmVzcG9uc2UiCMqlGQQKAgIDEmcKD0xpc3ROZXdlckltYWdlcxIhLndhcnJlbi52MS5MaXN0TmV3ZXJJbWFnZXNSZXF1ZXN0GiIud2FycmVuLnYxLkxpc3ROZXdlckltYWdlc1Jlc3BvbnNlIg2QAgHKpRkGCgQBAgMHElkKCkxpc3RJbWFnZXMSHC53YXJyZW4udjEuTGlzdEltYWdlc1JlcXVlc3QaHS53YXJyZW4udjEuTGlzdEltYWdlc1Jlc3BvbnNlIg6QAgHKpRkHCgUBAgMHCBJTCghHZXRJbWFnZRIaLndhcnJlbi52MS5HZXRJbWFnZVJlcXVlc3QaGy53YXJyZW4udjEuR2V0SW1hZ2VSZXNwb25zZSIOkAIByqUZBwoFAQIDBwgSWgoLRGVsZXRlSW1hZ2USHS53YXJyZW4udjEuRGVsZXRlSW1hZ2VSZXF1ZXN0Gh4ud2FycmVuLnYxLkRlbGV0ZUltYWdlUmVzcG9uc2UiDMqlGQgKBAIDBwgYARJWCgpDaGVja0Jsb2JzEhwud2FycmVuLnYxLkNoZWNrQmxvYnNSZXF1ZXN0Gh0ud2FycmVuLnYxLkNoZWNrQmxvYnNSZXNwb25zZSILyqUZBwoFAQIDBwgSUgoJR2V0VXBsb2FkEhsud2FycmVuLnYxLkdldFVwbG9hZFJlcXVlc3QaHC53YXJyZW4udjEuR2V0VXBsb2FkUmVzcG9uc2UiCsqlGQYKBAIDBwgSWQoKVXBsb2FkQmxvYhIcLndhcnJlbi52MS5VcGxvYWRCbG9iUmVxdWVzdBodLndhcnJlbi52MS5VcGxvYWRCbG9iUmVzcG9uc2UiDMqlGQgKBAIDBwgYASgBElIKCFJlYWRCbG9iEhoud2FycmVuLnYxLlJlYWRCbG9iUmVxdWVzdBobLndhcnJlbi52MS5SZWFkQmxvYlJlc3BvbnNlIgvKpRkHCgUBAgMHCDABEl0KDFB1c2hNYW5pZmVzdBIeLndhcnJlbi52MS5QdXNoTWFuaWZlc3RSZXF1ZXN0Gh8ud2FycmVuLnYxLlB1c2hNYW5pZmVzdFJlc3BvbnNlIgzKpRkICgQCAwcIGAFCM1oxZ2l0aHViLmNvbS9jdWVtYnkvd2FycmVuL3Byb3RvL3dhcnJlbi92MTt3YXJyZW52MWIGcHJvdG8z", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_meta, file_warren_v1_secret, file_warren_v1_service]);
+  fileDesc("ChV3YXJyZW4vdjEvaW1hZ2UucHJvdG8SCXdhcnJlbi52MSKgAgoFSW1hZ2USHQoEbWV0YRgBIAEoCzIPLndhcnJlbi52MS5NZXRhEg4KBmRpZ2VzdBgCIAEoCRISCgptZWRpYV90eXBlGAMgASgJEhEKCXBsYXRmb3JtcxgEIAMoCRIjCgVibG9icxgFIAMoCzIULndhcnJlbi52MS5JbWFnZUJsb2ISEgoKc2l6ZV9ieXRlcxgGIAEoBBIRCglwdXNoZWRfYnkYByABKAkSLQoJcHVzaGVkX2F0GAggASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBINCgVzdGFjaxgJIAEoCRITCgthdHRhY2hlZF90bxgKIAEoCRIiCglwdXNoZWRfYXMYCyABKA4yDy53YXJyZW4udjEuUm9sZSIvCglJbWFnZUJsb2ISDgoGZGlnZXN0GAEgASgJEhIKCnNpemVfYnl0ZXMYAiABKAQiYQoKSW1hZ2VFbnRyeRIfCgVpbWFnZRgBIAEoCzIQLndhcnJlbi52MS5JbWFnZRIQCghzZXJ2aWNlcxgCIAMoCRINCgVub2RlcxgDIAMoCRIRCglzY2hlZHVsZXMYBCADKAkiTgoRTGlzdEltYWdlc1JlcXVlc3QSEQoJcGFnZV9zaXplGAEgASgNEhIKCnBhZ2VfdG9rZW4YAiABKAkSEgoKcmVwb3NpdG9yeRgDIAEoCSKpAQoSTGlzdEltYWdlc1Jlc3BvbnNlEiUKBmltYWdlcxgBIAMoCzIVLndhcnJlbi52MS5JbWFnZUVudHJ5EhcKD25leHRfcGFnZV90b2tlbhgCIAEoCRISCgp1c2VkX2J5dGVzGAMgASgEEhMKC2xpbWl0X2J5dGVzGAQgASgEEioKBnN0YWNrcxgFIAMoCzIaLndhcnJlbi52MS5TdGFja0ltYWdlU3BhY2UiSQoPU3RhY2tJbWFnZVNwYWNlEg0KBXN0YWNrGAEgASgJEhIKCnVzZWRfYnl0ZXMYAiABKAQSEwoLbGltaXRfYnl0ZXMYAyABKAQiHwoPR2V0SW1hZ2VSZXF1ZXN0EgwKBG5hbWUYASABKAkiOAoQR2V0SW1hZ2VSZXNwb25zZRIkCgVlbnRyeRgBIAEoCzIVLndhcnJlbi52MS5JbWFnZUVudHJ5IjEKEkRlbGV0ZUltYWdlUmVxdWVzdBIMCgRuYW1lGAEgASgJEg0KBWZvcmNlGAIgASgIIjYKE0RlbGV0ZUltYWdlUmVzcG9uc2USHwoFaW1hZ2UYASABKAsyEC53YXJyZW4udjEuSW1hZ2UiOAoRQ2hlY2tCbG9ic1JlcXVlc3QSEgoKcmVwb3NpdG9yeRgBIAEoCRIPCgdkaWdlc3RzGAIgAygJIjkKEkNoZWNrQmxvYnNSZXNwb25zZRIjCgVibG9icxgBIAMoCzIULndhcnJlbi52MS5JbWFnZUJsb2IiRgoQR2V0VXBsb2FkUmVxdWVzdBISCgpyZXBvc2l0b3J5GAEgASgJEg4KBnVwbG9hZBgCIAEoCRIOCgZkaWdlc3QYAyABKAkiMwoRR2V0VXBsb2FkUmVzcG9uc2USDgoGdXBsb2FkGAEgASgJEg4KBm9mZnNldBgCIAEoBCJWChFVcGxvYWRCbG9iUmVxdWVzdBIlCgVzdGFydBgBIAEoCzIWLndhcnJlbi52MS5VcGxvYWRTdGFydBIMCgRkYXRhGAIgASgMEgwKBGRvbmUYAyABKAgihQEKC1VwbG9hZFN0YXJ0EhIKCnJlcG9zaXRvcnkYASABKAkSDgoGdXBsb2FkGAIgASgJEhMKBm9mZnNldBgDIAEoBEgAiAEBEg4KBmRpZ2VzdBgEIAEoCRIOCgZjYW5jZWwYBSABKAgSEgoKc2l6ZV9ieXRlcxgGIAEoBEIJCgdfb2Zmc2V0IiQKElVwbG9hZEJsb2JSZXNwb25zZRIOCgZvZmZzZXQYASABKAQiawoPUmVhZEJsb2JSZXF1ZXN0EhIKCnJlcG9zaXRvcnkYASABKAkSEQoJcmVmZXJlbmNlGAIgASgJEg4KBm9mZnNldBgDIAEoBBIOCgZsZW5ndGgYBCABKAQSEQoJc2l6ZV9vbmx5GAUgASgIImYKEFJlYWRCbG9iUmVzcG9uc2USIgoEYmxvYhgBIAEoCzIULndhcnJlbi52MS5JbWFnZUJsb2ISEgoKbWVkaWFfdHlwZRgCIAEoCRIMCgRkYXRhGAMgASgMEgwKBGRvbmUYBCABKAgibAoTUHVzaE1hbmlmZXN0UmVxdWVzdBISCgpyZXBvc2l0b3J5GAEgASgJEgsKA3RhZxgCIAEoCRIOCgZkaWdlc3QYAyABKAkSEgoKbWVkaWFfdHlwZRgEIAEoCRIQCghtYW5pZmVzdBgFIAEoDCJHChRQdXNoTWFuaWZlc3RSZXNwb25zZRIOCgZkaWdlc3QYASABKAkSHwoFaW1hZ2UYAiABKAsyEC53YXJyZW4udjEuSW1hZ2UiTQoTUmVzb2x2ZUltYWdlUmVxdWVzdBINCgVpbWFnZRgBIAEoCRInCgVsb2dpbhgCIAEoCzIYLndhcnJlbi52MS5SZWdpc3RyeUxvZ2luInAKFFJlc29sdmVJbWFnZVJlc3BvbnNlEg0KBWltYWdlGAEgASgJEhEKCXBsYXRmb3JtcxgCIAMoCRIOCgZkaWdlc3QYAyABKAkSEgoKbWVkaWFfdHlwZRgEIAEoCRISCgpzaXplX2J5dGVzGAUgASgEIioKFkxpc3ROZXdlckltYWdlc1JlcXVlc3QSEAoIc2VydmljZXMYASADKAkiRAoXTGlzdE5ld2VySW1hZ2VzUmVzcG9uc2USKQoIc2VydmljZXMYASADKAsyFy53YXJyZW4udjEuU2VydmljZUltYWdlIuMCCgxTZXJ2aWNlSW1hZ2USDwoHc2VydmljZRgBIAEoCRINCgVpbWFnZRgCIAEoCRIkCgVuZXdlchgDIAMoCzIVLndhcnJlbi52MS5OZXdlckltYWdlEi4KCmNoZWNrZWRfYXQYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg8KB3Byb2JsZW0YBSABKAkSKgoLYXV0b191cGRhdGUYBiABKAsyFS53YXJyZW4udjEuQXV0b1VwZGF0ZRImCgZmYWlsZWQYByADKAsyFi53YXJyZW4udjEuRmFpbGVkSW1hZ2USDwoHcGFydGlhbBgIIAEoCBISCgpvdGhlcl90YWdzGAkgAygJEiYKB3NraXBwZWQYCiADKAsyFS53YXJyZW4udjEuTmV3ZXJJbWFnZRIrCghvYnN0YWNsZRgLIAEoCzIZLndhcnJlbi52MS5VcGRhdGVPYnN0YWNsZTKYBwoMSW1hZ2VTZXJ2aWNlElkKDFJlc29sdmVJbWFnZRIeLndhcnJlbi52MS5SZXNvbHZlSW1hZ2VSZXF1ZXN0Gh8ud2FycmVuLnYxLlJlc29sdmVJbWFnZVJlc3BvbnNlIgjKpRkECgICAxJnCg9MaXN0TmV3ZXJJbWFnZXMSIS53YXJyZW4udjEuTGlzdE5ld2VySW1hZ2VzUmVxdWVzdBoiLndhcnJlbi52MS5MaXN0TmV3ZXJJbWFnZXNSZXNwb25zZSINkAIByqUZBgoEAQIDBxJZCgpMaXN0SW1hZ2VzEhwud2FycmVuLnYxLkxpc3RJbWFnZXNSZXF1ZXN0Gh0ud2FycmVuLnYxLkxpc3RJbWFnZXNSZXNwb25zZSIOkAIByqUZBwoFAQIDBwgSUwoIR2V0SW1hZ2USGi53YXJyZW4udjEuR2V0SW1hZ2VSZXF1ZXN0Ghsud2FycmVuLnYxLkdldEltYWdlUmVzcG9uc2UiDpACAcqlGQcKBQECAwcIEloKC0RlbGV0ZUltYWdlEh0ud2FycmVuLnYxLkRlbGV0ZUltYWdlUmVxdWVzdBoeLndhcnJlbi52MS5EZWxldGVJbWFnZVJlc3BvbnNlIgzKpRkICgQCAwcIGAESVgoKQ2hlY2tCbG9icxIcLndhcnJlbi52MS5DaGVja0Jsb2JzUmVxdWVzdBodLndhcnJlbi52MS5DaGVja0Jsb2JzUmVzcG9uc2UiC8qlGQcKBQECAwcIElIKCUdldFVwbG9hZBIbLndhcnJlbi52MS5HZXRVcGxvYWRSZXF1ZXN0Ghwud2FycmVuLnYxLkdldFVwbG9hZFJlc3BvbnNlIgrKpRkGCgQCAwcIElkKClVwbG9hZEJsb2ISHC53YXJyZW4udjEuVXBsb2FkQmxvYlJlcXVlc3QaHS53YXJyZW4udjEuVXBsb2FkQmxvYlJlc3BvbnNlIgzKpRkICgQCAwcIGAEoARJSCghSZWFkQmxvYhIaLndhcnJlbi52MS5SZWFkQmxvYlJlcXVlc3QaGy53YXJyZW4udjEuUmVhZEJsb2JSZXNwb25zZSILyqUZBwoFAQIDBwgwARJdCgxQdXNoTWFuaWZlc3QSHi53YXJyZW4udjEuUHVzaE1hbmlmZXN0UmVxdWVzdBofLndhcnJlbi52MS5QdXNoTWFuaWZlc3RSZXNwb25zZSIMyqUZCAoEAgMHCBgBQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_meta, file_warren_v1_secret, file_warren_v1_service]);
 
 /**
  * An image that a user has pushed to the cluster.
@@ -96,6 +97,14 @@ export type Image = Message<"warren.v1.Image"> & {
    * @generated from field: string attached_to = 10;
    */
   attachedTo: string;
+
+  /**
+   * The role that the user had at the push. Unset if an older version has stored the image: then the
+   * user's current role counts.
+   *
+   * @generated from field: warren.v1.Role pushed_as = 11;
+   */
+  pushedAs: Role;
 };
 
 /**
@@ -153,6 +162,13 @@ export type ImageEntry = Message<"warren.v1.ImageEntry"> & {
    * @generated from field: repeated string nodes = 3;
    */
   nodes: string[];
+
+  /**
+   * The names of the schedules whose jobs use the image.
+   *
+   * @generated from field: repeated string schedules = 4;
+   */
+  schedules: string[];
 };
 
 /**
@@ -223,6 +239,13 @@ export type ListImagesResponse = Message<"warren.v1.ListImagesResponse"> & {
    * @generated from field: uint64 limit_bytes = 4;
    */
   limitBytes: bigint;
+
+  /**
+   * The stacks whose users have pushed images, sorted by name.
+   *
+   * @generated from field: repeated warren.v1.StackImageSpace stacks = 5;
+   */
+  stacks: StackImageSpace[];
 };
 
 /**
@@ -231,6 +254,35 @@ export type ListImagesResponse = Message<"warren.v1.ListImagesResponse"> & {
  */
 export const ListImagesResponseSchema: GenMessage<ListImagesResponse> = /*@__PURE__*/
   messageDesc(file_warren_v1_image, 4);
+
+/**
+ * The space that the images need which users of a stack have pushed, and the limit for it.
+ *
+ * @generated from message warren.v1.StackImageSpace
+ */
+export type StackImageSpace = Message<"warren.v1.StackImageSpace"> & {
+  /**
+   * @generated from field: string stack = 1;
+   */
+  stack: string;
+
+  /**
+   * @generated from field: uint64 used_bytes = 2;
+   */
+  usedBytes: bigint;
+
+  /**
+   * @generated from field: uint64 limit_bytes = 3;
+   */
+  limitBytes: bigint;
+};
+
+/**
+ * Describes the message warren.v1.StackImageSpace.
+ * Use `create(StackImageSpaceSchema)` to create a new message.
+ */
+export const StackImageSpaceSchema: GenMessage<StackImageSpace> = /*@__PURE__*/
+  messageDesc(file_warren_v1_image, 5);
 
 /**
  * @generated from message warren.v1.GetImageRequest
@@ -249,7 +301,7 @@ export type GetImageRequest = Message<"warren.v1.GetImageRequest"> & {
  * Use `create(GetImageRequestSchema)` to create a new message.
  */
 export const GetImageRequestSchema: GenMessage<GetImageRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 5);
+  messageDesc(file_warren_v1_image, 6);
 
 /**
  * @generated from message warren.v1.GetImageResponse
@@ -266,7 +318,7 @@ export type GetImageResponse = Message<"warren.v1.GetImageResponse"> & {
  * Use `create(GetImageResponseSchema)` to create a new message.
  */
 export const GetImageResponseSchema: GenMessage<GetImageResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 6);
+  messageDesc(file_warren_v1_image, 7);
 
 /**
  * @generated from message warren.v1.DeleteImageRequest
@@ -280,7 +332,7 @@ export type DeleteImageRequest = Message<"warren.v1.DeleteImageRequest"> & {
   name: string;
 
   /**
-   * Also delete an image that services use. Their tasks continue to run.
+   * Also delete an image that services or schedules use. Their tasks continue to run.
    *
    * @generated from field: bool force = 2;
    */
@@ -292,7 +344,7 @@ export type DeleteImageRequest = Message<"warren.v1.DeleteImageRequest"> & {
  * Use `create(DeleteImageRequestSchema)` to create a new message.
  */
 export const DeleteImageRequestSchema: GenMessage<DeleteImageRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 7);
+  messageDesc(file_warren_v1_image, 8);
 
 /**
  * @generated from message warren.v1.DeleteImageResponse
@@ -309,7 +361,7 @@ export type DeleteImageResponse = Message<"warren.v1.DeleteImageResponse"> & {
  * Use `create(DeleteImageResponseSchema)` to create a new message.
  */
 export const DeleteImageResponseSchema: GenMessage<DeleteImageResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 8);
+  messageDesc(file_warren_v1_image, 9);
 
 /**
  * @generated from message warren.v1.CheckBlobsRequest
@@ -333,7 +385,7 @@ export type CheckBlobsRequest = Message<"warren.v1.CheckBlobsRequest"> & {
  * Use `create(CheckBlobsRequestSchema)` to create a new message.
  */
 export const CheckBlobsRequestSchema: GenMessage<CheckBlobsRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 9);
+  messageDesc(file_warren_v1_image, 10);
 
 /**
  * @generated from message warren.v1.CheckBlobsResponse
@@ -352,7 +404,7 @@ export type CheckBlobsResponse = Message<"warren.v1.CheckBlobsResponse"> & {
  * Use `create(CheckBlobsResponseSchema)` to create a new message.
  */
 export const CheckBlobsResponseSchema: GenMessage<CheckBlobsResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 10);
+  messageDesc(file_warren_v1_image, 11);
 
 /**
  * @generated from message warren.v1.GetUploadRequest
@@ -383,7 +435,7 @@ export type GetUploadRequest = Message<"warren.v1.GetUploadRequest"> & {
  * Use `create(GetUploadRequestSchema)` to create a new message.
  */
 export const GetUploadRequestSchema: GenMessage<GetUploadRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 11);
+  messageDesc(file_warren_v1_image, 12);
 
 /**
  * @generated from message warren.v1.GetUploadResponse
@@ -407,7 +459,7 @@ export type GetUploadResponse = Message<"warren.v1.GetUploadResponse"> & {
  * Use `create(GetUploadResponseSchema)` to create a new message.
  */
 export const GetUploadResponseSchema: GenMessage<GetUploadResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 12);
+  messageDesc(file_warren_v1_image, 13);
 
 /**
  * @generated from message warren.v1.UploadBlobRequest
@@ -438,7 +490,7 @@ export type UploadBlobRequest = Message<"warren.v1.UploadBlobRequest"> & {
  * Use `create(UploadBlobRequestSchema)` to create a new message.
  */
 export const UploadBlobRequestSchema: GenMessage<UploadBlobRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 13);
+  messageDesc(file_warren_v1_image, 14);
 
 /**
  * @generated from message warren.v1.UploadStart
@@ -492,7 +544,7 @@ export type UploadStart = Message<"warren.v1.UploadStart"> & {
  * Use `create(UploadStartSchema)` to create a new message.
  */
 export const UploadStartSchema: GenMessage<UploadStart> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 14);
+  messageDesc(file_warren_v1_image, 15);
 
 /**
  * @generated from message warren.v1.UploadBlobResponse
@@ -511,7 +563,7 @@ export type UploadBlobResponse = Message<"warren.v1.UploadBlobResponse"> & {
  * Use `create(UploadBlobResponseSchema)` to create a new message.
  */
 export const UploadBlobResponseSchema: GenMessage<UploadBlobResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 15);
+  messageDesc(file_warren_v1_image, 16);
 
 /**
  * @generated from message warren.v1.ReadBlobRequest
@@ -556,7 +608,7 @@ export type ReadBlobRequest = Message<"warren.v1.ReadBlobRequest"> & {
  * Use `create(ReadBlobRequestSchema)` to create a new message.
  */
 export const ReadBlobRequestSchema: GenMessage<ReadBlobRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 16);
+  messageDesc(file_warren_v1_image, 17);
 
 /**
  * @generated from message warren.v1.ReadBlobResponse
@@ -592,7 +644,7 @@ export type ReadBlobResponse = Message<"warren.v1.ReadBlobResponse"> & {
  * Use `create(ReadBlobResponseSchema)` to create a new message.
  */
 export const ReadBlobResponseSchema: GenMessage<ReadBlobResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 17);
+  messageDesc(file_warren_v1_image, 18);
 
 /**
  * @generated from message warren.v1.PushManifestRequest
@@ -633,7 +685,7 @@ export type PushManifestRequest = Message<"warren.v1.PushManifestRequest"> & {
  * Use `create(PushManifestRequestSchema)` to create a new message.
  */
 export const PushManifestRequestSchema: GenMessage<PushManifestRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 18);
+  messageDesc(file_warren_v1_image, 19);
 
 /**
  * @generated from message warren.v1.PushManifestResponse
@@ -657,7 +709,7 @@ export type PushManifestResponse = Message<"warren.v1.PushManifestResponse"> & {
  * Use `create(PushManifestResponseSchema)` to create a new message.
  */
 export const PushManifestResponseSchema: GenMessage<PushManifestResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 19);
+  messageDesc(file_warren_v1_image, 20);
 
 /**
  * @generated from message warren.v1.ResolveImageRequest
@@ -684,7 +736,7 @@ export type ResolveImageRequest = Message<"warren.v1.ResolveImageRequest"> & {
  * Use `create(ResolveImageRequestSchema)` to create a new message.
  */
 export const ResolveImageRequestSchema: GenMessage<ResolveImageRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 20);
+  messageDesc(file_warren_v1_image, 21);
 
 /**
  * @generated from message warren.v1.ResolveImageResponse
@@ -728,7 +780,7 @@ export type ResolveImageResponse = Message<"warren.v1.ResolveImageResponse"> & {
  * Use `create(ResolveImageResponseSchema)` to create a new message.
  */
 export const ResolveImageResponseSchema: GenMessage<ResolveImageResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 21);
+  messageDesc(file_warren_v1_image, 22);
 
 /**
  * @generated from message warren.v1.ListNewerImagesRequest
@@ -747,7 +799,7 @@ export type ListNewerImagesRequest = Message<"warren.v1.ListNewerImagesRequest">
  * Use `create(ListNewerImagesRequestSchema)` to create a new message.
  */
 export const ListNewerImagesRequestSchema: GenMessage<ListNewerImagesRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 22);
+  messageDesc(file_warren_v1_image, 23);
 
 /**
  * @generated from message warren.v1.ListNewerImagesResponse
@@ -766,7 +818,7 @@ export type ListNewerImagesResponse = Message<"warren.v1.ListNewerImagesResponse
  * Use `create(ListNewerImagesResponseSchema)` to create a new message.
  */
 export const ListNewerImagesResponseSchema: GenMessage<ListNewerImagesResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 23);
+  messageDesc(file_warren_v1_image, 24);
 
 /**
  * The image of a service, and newer images.
@@ -860,7 +912,7 @@ export type ServiceImage = Message<"warren.v1.ServiceImage"> & {
  * Use `create(ServiceImageSchema)` to create a new message.
  */
 export const ServiceImageSchema: GenMessage<ServiceImage> = /*@__PURE__*/
-  messageDesc(file_warren_v1_image, 24);
+  messageDesc(file_warren_v1_image, 25);
 
 /**
  * Stores pushed images, and asks image registries. A pushed image is one that a user has sent to the
@@ -906,7 +958,8 @@ export const ImageService: GenService<{
     output: typeof ListImagesResponseSchema;
   },
   /**
-   * Returns a pushed image.
+   * Returns a pushed image. Of images that belong to all stacks, users of a stack get only the digest and
+   * the platforms. Images of other stacks do not exist for them.
    *
    * @generated from rpc warren.v1.ImageService.GetImage
    */
@@ -918,8 +971,8 @@ export const ImageService: GenService<{
   /**
    * Deletes the name of a pushed image. Afterwards, the name means the registry's image again. Nodes
    * delete the blobs when no task needs them. With the last name of an image, its signatures and other
-   * artifacts are deleted, too. Fails with failed_precondition if a service uses the
-   * image, unless `force` is set.
+   * artifacts are deleted, too. Fails with failed_precondition if a service or a schedule
+   * uses the image, unless `force` is set.
    *
    * @generated from rpc warren.v1.ImageService.DeleteImage
    */
@@ -929,7 +982,8 @@ export const ImageService: GenService<{
     output: typeof DeleteImageResponseSchema;
   },
   /**
-   * Returns which blobs need not be pushed to a repository, because a node has them already.
+   * Returns which blobs need not be pushed to a repository, because a node has them already. Only
+   * blobs that the caller may read count: see ReadBlob.
    *
    * @generated from rpc warren.v1.ImageService.CheckBlobs
    */
@@ -961,7 +1015,8 @@ export const ImageService: GenService<{
     output: typeof UploadBlobResponseSchema;
   },
   /**
-   * Sends a blob of a pushed image.
+   * Sends a blob of a pushed image. Users of a stack can read only the blobs of the stack's images, and
+   * those that users of the stack have uploaded.
    *
    * @generated from rpc warren.v1.ImageService.ReadBlob
    */
