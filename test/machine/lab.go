@@ -35,6 +35,9 @@ type Options struct {
 	// Root is the folder with the root file system for the machines. If it is empty, the machines
 	// use the root file system that rootimage.sh has built.
 	Root string
+	// DataBytes, if it is not 0, gives /var/lib/warren of every machine a file system of this size,
+	// which a test can fill. The file system is in the host's memory, and survives a power cut.
+	DataBytes int64
 }
 
 // Lab is a network of test machines with an image registry. Labs do not affect each other: each lab
@@ -45,6 +48,8 @@ type Lab struct {
 	binDir string
 	root   string
 	lock   *os.File
+
+	dataBytes int64 // see Options.DataBytes
 
 	network  string // path of the network namespace that holds the bridge
 	registry *registryServer
@@ -69,7 +74,7 @@ func NewLab(ctx context.Context, options Options) (*Lab, error) {
 	if _, err := os.Stat(root); err != nil {
 		return nil, fmt.Errorf("new lab: the machines' root file system is missing, run \"make setup\": %w", err)
 	}
-	lab := &Lab{root: root, launcher: newLauncher(), way: Straight}
+	lab := &Lab{root: root, launcher: newLauncher(), way: Straight, dataBytes: options.DataBytes}
 	if options.BinDir != "" {
 		dir, err := filepath.Abs(options.BinDir)
 		if err != nil {

@@ -67,7 +67,7 @@ func (m *Machine) HostPath(path string) string { return filepath.Join(m.dir, "ro
 // are on an overlay file system over the root file system that all machines share. containerd needs
 // the first folder, because it creates its own overlays there. The second folder contains a
 // database.
-var ownDirs = []string{"/var/lib/containerd", "/var/lib/warren"}
+var ownDirs = []string{"/var/lib/containerd", dataDir}
 
 func (m *Machine) makeDisk() error {
 	upper, work, root := filepath.Join(m.dir, "upper"), filepath.Join(m.dir, "work"), filepath.Join(m.dir, "root")
@@ -91,6 +91,11 @@ func (m *Machine) makeDisk() error {
 		if err := mount(dir, m.HostPath(own), "", unix.MS_BIND, ""); err != nil {
 			return err
 		}
+	}
+	if size := m.lab.dataBytes; size > 0 {
+		const bytesPerInode = 64 << 10
+		options := fmt.Sprintf("size=%d,nr_inodes=%d,mode=0711", size, size/bytesPerInode)
+		return mount("tmpfs", m.HostPath(dataDir), "tmpfs", 0, options)
 	}
 	return nil
 }
