@@ -46,6 +46,7 @@ setup: ## Install what machines and containers need on this host (quick when it 
 images: setup ## Build the images with real servers that the end-to-end scripts run (minutes, once)
 	@$(SUDO) ./test/image/postgres.sh
 	@$(SUDO) ./test/image/apps.sh
+	@$(SUDO) ./test/image/etcd.sh
 
 build: $(if $(shell command -v npm),internal/dashboard/dist/index.html) ## Build bin/warren-manager, bin/warren-agent, bin/warren-ingress and bin/warrenctl
 	@$(call timed,Go modules,go list -deps $(PROGRAMS:%=./cmd/%) >/dev/null)

@@ -16,6 +16,11 @@
 //	                       listen on this port, wait until the peer accepts a connection, then serve
 //	hello shop HOST:PORT   serve HTTP on $PORT (8080); POST /orders stores the field "item" in the
 //	                       PostgreSQL server at this address, and answers with all stored items
+//	hello ledger DB ETCD...
+//	                       serve HTTP on port 8080, for the drill. POST /db/N stores a number in the
+//	                       PostgreSQL server at the address DB, and GET /db lists the numbers; /etcd
+//	                       does the same with the members of etcd; /ping/ needs neither
+//	hello migrate DB       prepare the database for the ledger with this $VERSION, and end
 //	hello udp PORT         answer UDP packets with the same text as serve
 //	hello grpc PORT        answer the gRPC health checking protocol
 //	hello sink PORT        receive the bytes of "hello send"
@@ -135,6 +140,8 @@ var commands = map[string]func(ctx context.Context, w io.Writer, args []string) 
 	"listen-late": listenLate,
 	"after-peer":  serveAfterPeer,
 	"shop":        shop,
+	"ledger":      ledger,
+	"migrate":     migrate,
 	"udp":         echoPackets,
 	"grpc":        serveGRPC,
 	"sink":        sink,
