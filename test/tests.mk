@@ -27,6 +27,16 @@ test-rest: can-run
 e2e: can-run setup with-dashboard bin/gotestsum bin/pebble ## Run the scripts in test/e2e/scripts whose name matches RUN=regexp
 	@bin/gotestsum --format testname -- -count 1 -timeout 60m $(TEST_EXEC) ./test/e2e -run 'TestEndToEndScripts/$(RUN)'
 
+# Unlike the property-based tests, the drill chooses a new seed unless SEED= is given.
+drill: can-run drill-program ## Disturb a real application at random, and check what Warren says (MINUTES=10, SEED=, ACTIONS=a,b, KEEP_GOING=1)
+	@$(SUDO) ./build/drill $(if $(MINUTES),-minutes $(MINUTES)) $(if $(filter-out file,$(origin SEED)),-seed $(SEED)) \
+		$(if $(ACTIONS),-actions '$(ACTIONS)') $(if $(KEEP_GOING),-keep-going)
+
+drill-program: setup build
+	@$(SUDO) ./test/image/postgres.sh
+	@$(SUDO) ./test/image/etcd.sh
+	@$(COMPILE) -o build/drill ./test/drill
+
 test-quick: $(QUICK:%=test/e2e/%.txtar) setup host-packages bin/gotestsum
 	@$(call stories,quick,-run '$(QUICK_TESTS)')
 
@@ -64,7 +74,7 @@ compile-race: setup with-dashboard
 # Nothing is installed or compiled before it is clear that this computer can run test machines.
 can-run:
 	@./test/machine/check.sh
-ifneq ($(filter demo picture e2e bench,$(MAKECMDGOALS)),)
+ifneq ($(filter demo picture e2e bench drill,$(MAKECMDGOALS)),)
 setup build $(PAGE)/node_modules bin/gotestsum bin/pebble: | can-run
 endif
 
