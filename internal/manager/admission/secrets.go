@@ -54,11 +54,11 @@ func assignSecrets(s state.Snapshot, t *state.Transaction, before, spec *warrenv
 	return spec, broken.err()
 }
 
-// isForBackups reports whether the managers use a secret for scheduled backups. Then no other
-// service may receive it: with the passphrase and the keys of the S3 server, an operator could read
-// the cluster's keys from a backup.
+// isForBackups reports whether the managers use a secret for scheduled backups, or for a setting of the
+// cluster. Then no other service may receive it: with the passphrase and the keys of the S3 server, an
+// operator could read the cluster's keys from a backup.
 func isForBackups(s state.Snapshot, secret *warrenv1.Secret) bool {
-	if secret.GetSpec().GetForBackups() {
+	if secret.GetSpec().GetForBackups() || s.SettingOf(secret.GetMeta().GetId()) != nil {
 		return true
 	}
 	for schedule := range s.Schedules() {

@@ -16,6 +16,9 @@ import (
 func SignInSettings(s state.Snapshot) string {
 	settings := s.Cluster().GetSpec().GetDashboard()
 	secret := s.Secret(specs.SecretID(warrenv1.SecretKind_SECRET_KIND_SECRET, specs.DashboardSecret))
+	if !secret.GetSpec().GetForBackups() {
+		secret = nil // it belongs to services, and operators can change it
+	}
 	digest := sha256.Sum256(fmt.Appendf(nil, "%q %q %d %d", settings.GetIssuer(), settings.GetClientId(),
 		secret.GetMeta().GetCreatedAt().AsTime().UnixNano(), specs.CurrentVersion(secret).GetNumber()))
 	return base64.RawURLEncoding.EncodeToString(digest[:16])

@@ -51,6 +51,9 @@ func checkChanges(ctx context.Context, before, after state.Snapshot, changes []s
 	}
 	o := operatorOf(before, who)
 	for _, change := range changes {
+		if err := checkSettingSecrets(before, after, change); err != nil {
+			return err
+		}
 		if err := o.checkChange(after, change); err != nil {
 			return err
 		}

@@ -239,6 +239,7 @@ func (c *cleanup) secrets() (left int) {
 			id := secret.GetMeta().GetId()
 			switch {
 			case !c.owns(secret.GetSpec()) || needed[id] || c.full():
+			case c.SettingOf(id) != nil: // the secret outlives its stack
 			case c.inUse(func(service *warrenv1.Service) bool { return c.usesSecret(service, id) }),
 				c.secretInSchedule(id):
 				left++

@@ -94,6 +94,9 @@ func TestStackCleanup(t *testing.T) {
 		}}), nil},
 		"a schedule of another stack uses a part": {slices.Concat(everything, []state.Object{stack(removingVolumes), schedule("report", "shop_default", "key")}), []string{
 			"delete stack_deploy shop/1", "delete volume data", "delete volume_copy data/gone", "update data/n1"}},
+		"named by a receiver of alerts": {append(secret("key"), stack(removing), statetest.Cluster(func(c *warrenv1.Cluster) {
+			c.Spec.Alerts = []*warrenv1.AlertReceiver{{Name: "ops", Secret: "key"}}
+		})), []string{"delete stack shop"}},
 		"not needed any more": {append(secret("key"), stack(), network("a"), deploy(1)),
 			[]string{"delete network a", "delete secret_data secret/key/1", "delete secret secret/key"}},
 		"of another stack":           {[]state.Object{stack(), deploy(1), &warrenv1.Network{Meta: &warrenv1.Meta{Id: "b"}, Spec: &warrenv1.NetworkSpec{Name: "b"}}}, nil},

@@ -5,7 +5,6 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/refusal"
-	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/secretops"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
@@ -38,39 +37,5 @@ func writeEABKey(ctx context.Context, a *authority.Authority, s state.Snapshot, 
 		}
 		value = []byte(parsed)
 	}
-	return replaceSecret(ctx, a, s, t, &warrenv1.SecretSpec{Kind: kind, Name: specs.EABKeyFile}, value)
-}
-
-// replaceSecret stores a secret of the cluster itself, in place of its earlier value. It deletes
-// the secret if the value is empty.
-func replaceSecret(ctx context.Context, a *authority.Authority, s state.Snapshot, t *state.Transaction, spec *warrenv1.SecretSpec, value []byte) error {
-	if err := requests.CheckFormat(s); err != nil {
-		return err
-	}
-	id := specs.SecretID(spec.GetKind(), spec.GetName())
-	stored := s.Secret(id)
-	version := specs.CurrentVersion(stored).GetNumber()
-	if data := s.SecretData(state.SecretDataID(id, version)); data != nil {
-		t.Delete(data)
-	}
-	if len(value) == 0 {
-		if stored != nil {
-			t.Delete(stored)
-		}
-		return nil
-	}
-	if stored == nil {
-		created := &warrenv1.Secret{Meta: &warrenv1.Meta{Id: id}, Spec: spec}
-		if err := secretops.AddVersion(ctx, a, t, created, version+1, value); err != nil {
-			return err
-		}
-		t.Create(created)
-		return nil
-	}
-	var err error
-	state.Update(t, stored, func(changed *warrenv1.Secret) {
-		changed.Versions = nil
-		err = secretops.AddVersion(ctx, a, t, changed, version+1, value)
-	})
-	return err
+	return secretops.Replace(ctx, a, s, t, &warrenv1.SecretSpec{Kind: kind, Name: specs.EABKeyFile}, value)
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/cuemby/warren/internal/manager/admission"
 	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/requests/secretops"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
@@ -65,15 +67,19 @@ func writeDashboard(ctx context.Context, a *authority.Authority, s state.Snapsho
 	spec := &warrenv1.SecretSpec{Kind: warrenv1.SecretKind_SECRET_KIND_SECRET, Name: specs.DashboardSecret, ForBackups: true}
 	stored := s.Secret(specs.SecretID(spec.GetKind(), spec.GetName()))
 	foreign := stored != nil && !stored.GetSpec().GetForBackups()
+	users := requests.SecretUsers(s, stored.GetMeta().GetId())
 	switch {
 	case after == nil && len(password) > 0:
 		return refusal.InvalidField("oidc_client_secret", "needs the settings of the identity provider in spec.dashboard")
 	case len(password) > 0 && foreign:
 		return refusal.Errorf(refusal.Exists, "the secret %s belongs to your services, but the dashboard needs this name: create it with another name, and then delete it", specs.DashboardSecret)
+	case before == nil && after != nil && !foreign && len(users) > 0: // their owners would get the password
+		return refusal.Errorf(refusal.Exists, "the dashboard needs the secret %s, which %s uses: give it another secret first", specs.DashboardSecret, users[0])
+	case before == nil && after != nil && !foreign && stored != nil: // an operator may have chosen its value
 	case len(password) == 0 && (before == nil || stored == nil || foreign || after.GetIssuer() == before.GetIssuer() && after.GetClientId() == before.GetClientId()):
 		return nil
 	case len(password) == 0 && after != nil: // another provider must not receive the old password
 		return refusal.InvalidField("oidc_client_secret", "is missing: the identity provider or the client has changed, so give the client secret again (--oidc-client-secret-file)")
 	}
-	return replaceSecret(ctx, a, s, t, spec, password)
+	return secretops.Replace(ctx, a, s, t, spec, password)
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/caller"
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
@@ -66,7 +67,7 @@ func (h *Handler) CreateSecret(ctx context.Context, req *warrenv1.CreateSecretRe
 		if s.Secret(id) != nil {
 			return alreadyExists(spec.GetKind(), spec.GetName())
 		}
-		if err := CheckTemplate(s, spec, value); err != nil {
+		if err := CheckValue(s, spec, value); err != nil {
 			return err
 		}
 		created = &warrenv1.Secret{Meta: &warrenv1.Meta{Id: id}, Spec: spec}
@@ -130,9 +131,14 @@ func CheckSize(kind warrenv1.SecretKind, size int) error {
 	return nil
 }
 
-// CheckTemplate refuses templates that agents cannot use. Otherwise the tasks that use them would
-// never start.
-func CheckTemplate(s state.Snapshot, spec *warrenv1.SecretSpec, value []byte) error {
+// CheckValue refuses a value that a receiver of alerts with this secret cannot use. It also refuses
+// templates that agents cannot use: the tasks that use them would never start.
+func CheckValue(s state.Snapshot, spec *warrenv1.SecretSpec, value []byte) error {
+	for r := range s.ReceiversOf(specs.SecretID(spec.GetKind(), spec.GetName())) {
+		if problem := clusterspec.CheckReceiverValue(r, value); problem != "" {
+			return refusal.InvalidField("value", fmt.Sprintf("secret %s belongs to the alert receiver %s: %s", spec.GetName(), r.GetName(), problem))
+		}
+	}
 	if !spec.GetTemplate() {
 		return nil
 	}
@@ -203,7 +209,7 @@ func (h *Handler) UpdateSecret(ctx context.Context, req *warrenv1.UpdateSecretRe
 		changed := false
 		updated = nil
 		if req.Value != nil {
-			if err := CheckTemplate(s, secret.GetSpec(), req.GetValue()); err != nil {
+			if err := CheckValue(s, secret.GetSpec(), req.GetValue()); err != nil {
 				return err
 			}
 			if err := serviceops.CheckRouteSecret(s, secret.GetMeta().GetId(), req.GetValue()); err != nil {
@@ -372,8 +378,8 @@ func remove(s state.Snapshot, t *state.Transaction, _ requests.Call, req *warren
 		return nil, err
 	}
 	kind, name := specs.SecretKindName(req.GetKind()), secret.GetSpec().GetName()
-	if secret.GetSpec().GetForBackups() && name == specs.DashboardSecret && s.Cluster().GetSpec().GetDashboard() != nil {
-		return nil, refusal.NotPossible("%s %s cannot be deleted: people need it to sign in to the dashboard. `warrenctl cluster update --dashboard-host ''` ends this, and deletes the secret", kind, name)
+	if setting := s.SettingOf(secret.GetMeta().GetId()); setting != nil {
+		return nil, refusal.NotPossible("%s %s cannot be deleted: %s needs it: an admin can remove both with `%s`", kind, name, setting.Name, setting.Removal)
 	}
 	if using := requests.RoutesUsing(s, secret.GetMeta().GetId()); len(using) > 0 {
 		return nil, refusal.NotPossible("%s %s cannot be deleted: routes of %s need it: `warrenctl service inspect` shows them, and `warrenctl service update --route-rm` removes them",
@@ -389,13 +395,22 @@ func remove(s state.Snapshot, t *state.Transaction, _ requests.Call, req *warren
 	if using := requests.ServicesStillUsing(s, secret.GetMeta().GetId()); len(using) > 0 {
 		return nil, refusal.NotPossible("%s %s cannot be deleted yet: old tasks of %s use it: wait until the rollout is complete", kind, name, strings.Join(using, ", "))
 	}
+	Delete(s, t, secret)
+	return &warrenv1.DeleteSecretResponse{Secret: secret}, nil
+}
+
+// Delete adds the deletion of a secret and its values to a transaction.
+func Delete(s state.Snapshot, t *state.Transaction, secret *warrenv1.Secret) {
+	deleteValues(s, t, secret)
+	t.Delete(secret)
+}
+
+func deleteValues(s state.Snapshot, t *state.Transaction, secret *warrenv1.Secret) {
 	for _, v := range secret.GetVersions() {
 		if data := s.SecretData(state.SecretDataID(secret.GetMeta().GetId(), v.GetNumber())); data != nil {
 			t.Delete(data)
 		}
 	}
-	t.Delete(secret)
-	return &warrenv1.DeleteSecretResponse{Secret: secret}, nil
 }
 
 // refuseSharedFiles returns an error for the kind of secrets that only warren-ingress uses: private

@@ -145,7 +145,7 @@ func (p *stackPlan) addValue(ctx context.Context, secret *warrenv1.Secret, last 
 	}
 	if uploaded != nil {
 		p.transaction.Check(uploaded)
-		if secret.GetSpec().GetTemplate() {
+		if secret.GetSpec().GetTemplate() || p.before.SettingOf(secretID) != nil { // see CheckValue
 			if v.content, err = p.handler.Authority.OpenSecret(p.before, secretID, number); err != nil {
 				return 0, err
 			}
@@ -164,7 +164,7 @@ func (p *stackPlan) addValue(ctx context.Context, secret *warrenv1.Secret, last 
 		}
 	}
 	if v.content != nil { // otherwise the client repeats the request after it has uploaded the value
-		if err := secretops.CheckTemplate(p.before, secret.GetSpec(), v.content); err != nil {
+		if err := secretops.CheckValue(p.before, secret.GetSpec(), v.content); err != nil {
 			return 0, err
 		}
 	}
