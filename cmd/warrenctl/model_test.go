@@ -162,6 +162,7 @@ var shows = map[string][]string{
 	"image describe":        {"shop:4", "image"},
 	"registry ls":           {"", "secret"},
 	"alert ls":              {"", "receiver"},
+	"alert problems":        {"", "key", "problem"},
 	"cluster info":          {"", "cluster", "managers", "nodes"},
 	"cluster join-token":    {"worker", "token", "expiresAt"},
 	"cluster unlock-key":    {"", "key"},
@@ -239,8 +240,9 @@ func TestCommandJSONOutputHasExpectedKeys(t *testing.T) {
 			err = parsed.Run(s)
 			s.Close()
 		}
-		// There is no registry, so `image outdated` prints its list and then fails.
-		if err != nil && !slices.Contains(line, "outdated") {
+		// There is no registry, so `image outdated` prints its list and then fails. The failing job
+		// is a problem for `alert problems`.
+		if err != nil && !slices.Contains(line, "outdated") && !slices.Contains(line, "failing") {
 			t.Errorf("%q: %v\n%s", line, err, said.Bytes())
 		}
 		return out.Bytes()
@@ -283,6 +285,7 @@ func TestCommandJSONOutputHasExpectedKeys(t *testing.T) {
 	receiver := httptest.NewServer(http.NotFoundHandler())
 	defer receiver.Close()
 	do("alert", "create", "--no-test", "--webhook", receiver.URL, "ops")
+	do("job", "run", "--wait", "--name", "failing", "--alert", "ops", "--retries", "0", "crash")
 	do("config", "create", "app.conf", file)
 	do("volume", "create", "data")
 	files := filepath.Join(dir, "compose.yaml")

@@ -11,14 +11,12 @@ import (
 	"github.com/cuemby/warren/internal/manager/backup"
 	"github.com/cuemby/warren/internal/manager/backupruns"
 	"github.com/cuemby/warren/internal/manager/controlloops"
-	"github.com/cuemby/warren/internal/manager/explain"
 	"github.com/cuemby/warren/internal/manager/format"
 	"github.com/cuemby/warren/internal/manager/leadership"
 	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/newerimages"
 	"github.com/cuemby/warren/internal/manager/requests/volumeops"
 	"github.com/cuemby/warren/internal/manager/state"
-	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // A leader steps down if it receives no answer from the other managers for 0.4 s. While more than
@@ -58,10 +56,7 @@ func (m *Manager) leaderWork(since time.Time) []leadership.Work {
 func (m *Manager) newAlerts() *alerting.Worker {
 	return alerting.New(alerting.Options{
 		Store: m.store, Proposer: m.proposer("alerting"), Logger: m.logger,
-		Sender: &alerting.Sender{Secret: m.authority.OpenSecret, Explain: func(s state.Snapshot, alert *warrenv1.Alert) *warrenv1.ExplainResponse {
-			// The causes do not depend on events, and a history takes up to 50 ms.
-			return explain.Object(s, alert.GetObject(), alert.GetObjectId(), nil, time.Now())
-		}},
+		Sender: &alerting.Sender{Secret: m.authority.OpenSecret},
 	})
 }
 

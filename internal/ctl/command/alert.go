@@ -3,18 +3,12 @@ package command
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"net"
-	"net/mail"
-	"net/url"
-	"slices"
-	"strconv"
 	"strings"
 
 	"connectrpc.com/connect/v2"
-	"google.golang.org/protobuf/proto"
 
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/ctl/failure"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/view"
@@ -24,12 +18,13 @@ import (
 
 // Alert contains the commands about messages to people.
 type Alert struct {
-	Create AlertCreate `cmd:"" aliases:"add" help:"Send messages about problems to Slack, Teams, ntfy, PagerDuty, a webhook or an e-mail address."`
-	Ls     AlertLs     `cmd:"" aliases:"list" help:"List the receivers of messages, with the latest result."`
-	Test   AlertTest   `cmd:"" help:"Send a test message."`
-	Pause  AlertPause  `cmd:"" help:"Send no messages until \"alert resume\"."`
-	Resume AlertResume `cmd:"" aliases:"continue,unpause" help:"Send messages again, first about all problems that exist."`
-	Rm     AlertRm     `cmd:"" aliases:"remove,delete" help:"Remove receivers."`
+	Create   AlertCreate   `cmd:"" aliases:"add" help:"Send messages about problems to Slack, Teams, ntfy, PagerDuty, a webhook or an e-mail address."`
+	Ls       AlertLs       `cmd:"" aliases:"list" help:"List the receivers of messages, with the latest result."`
+	Problems AlertProblems `cmd:"" help:"List the problems that exist now, even if there is no receiver."`
+	Test     AlertTest     `cmd:"" help:"Send a test message."`
+	Pause    AlertPause    `cmd:"" help:"Send no messages until \"alert resume\"."`
+	Resume   AlertResume   `cmd:"" aliases:"continue,unpause" help:"Send messages again, first about all problems that exist."`
+	Rm       AlertRm       `cmd:"" aliases:"remove,delete" help:"Remove receivers."`
 }
 
 // AlertCreate is the command `alert create`.
@@ -52,7 +47,7 @@ type AlertCreate struct {
 
 // Help returns the text below the usage line.
 func (AlertCreate) Help() string {
-	return "People receive one message when a problem begins, with its cause and remedy, and one when it is solved: a service cannot run, an update has failed, a node is down, " +
+	return "People receive one message when a problem begins, with its cause and remedy, and one when it is solved: a service or a node is down or degraded, an update has failed, " +
 		"a disk is almost full, a certificate is not renewed, a schedule or a backup has failed, or no other manager can fail. The cluster stores URLs, keys and passwords as secrets.\n\n" +
 		"Examples:\n\n    warrenctl alert create ops --slack-url-file -\n\n    warrenctl alert create ops --email ops@example.com --smtp smtp.example.com:587\n\n" +
 		"    warrenctl alert create shop-team --slack-url-file - --only-named"
@@ -94,50 +89,22 @@ func (c *AlertCreate) Run(ctx context.Context, s *Session) error {
 		}
 	}
 	receiver := &warrenv1.AlertReceiver{Name: c.Name, Kind: kind, OnlyNamed: c.OnlyNamed}
-	if kind != warrenv1.AlertKind_ALERT_KIND_EMAIL && c.SMTP+c.SMTPUser+c.SMTPPasswordFile+c.From != "" {
+	switch {
+	case kind != warrenv1.AlertKind_ALERT_KIND_EMAIL && c.SMTP+c.SMTPUser+c.SMTPPasswordFile+c.From != "":
 		return failure.Usagef("--smtp, --smtp-user, --smtp-password-file and --from are only for --email")
-	}
-	switch kind {
-	case warrenv1.AlertKind_ALERT_KIND_EMAIL:
-		if _, port, err := net.SplitHostPort(c.SMTP); err != nil || !isPort(port) {
-			return failure.Usagef("--email needs the SMTP server: --smtp smtp.example.com:587")
-		}
-		for _, address := range []string{c.Email, cmp.Or(c.From, c.Email)} {
-			if _, err := mail.ParseAddress(address); err != nil {
-				return failure.Usagef("%q is not an e-mail address", address)
-			}
-		}
-		if (c.SMTPUser == "") != (c.SMTPPasswordFile == "") {
-			return failure.Usagef("give both --smtp-user and --smtp-password-file, or neither")
-		}
+	case kind == warrenv1.AlertKind_ALERT_KIND_EMAIL && c.SMTP == "":
+		return failure.Usagef("--email needs the SMTP server: --smtp smtp.example.com:587")
+	case (c.SMTPUser == "") != (c.SMTPPasswordFile == ""):
+		return failure.Usagef("give both --smtp-user and --smtp-password-file, or neither")
+	case kind == warrenv1.AlertKind_ALERT_KIND_EMAIL:
 		receiver.Email = &warrenv1.AlertEmail{To: c.Email, From: cmp.Or(c.From, c.Email), Server: c.SMTP, User: c.SMTPUser}
-	case warrenv1.AlertKind_ALERT_KIND_PAGERDUTY:
-	default:
-		u, err := url.Parse(secret)
-		if err != nil || u.Hostname() == "" || u.Scheme != "https" && u.Scheme != "http" {
-			return failure.Usagef("the receiver needs a URL that begins with https://")
-		}
-		if kind == warrenv1.AlertKind_ALERT_KIND_NTFY && strings.Trim(u.Path, "/") == "" {
-			return failure.Usagef("the URL has no topic: it must look like https://ntfy.sh/TOPIC")
-		}
 	}
-	secrets := &secretWriter{session: s}
-	if secret != "" {
-		receiver.Secret = secrets.add("alert-"+c.Name, secret)
+	_, err := s.Alerts.CreateAlertReceiver(ctx, &warrenv1.CreateAlertReceiverRequest{Receiver: receiver, Value: []byte(secret)})
+	if connect.CodeOf(err) == connect.CodeUnimplemented {
+		err = s.addToSettings(ctx, receiver, secret)
 	}
-	// Check the name first: otherwise, the other receiver of this name would get the new secret.
-	res, err := s.Client.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
 	if err != nil {
-		return err
-	}
-	if _, err := c.add(res.GetCluster().GetSpec().GetAlerts(), receiver); err != nil {
-		return err
-	}
-	if err := secrets.write(ctx); err != nil {
-		return err
-	}
-	if err := changeAlerts(ctx, s, func(all []*warrenv1.AlertReceiver) ([]*warrenv1.AlertReceiver, error) { return c.add(all, receiver) }); err != nil {
-		return errors.Join(err, secrets.undo(ctx))
+		return wrongReceiver(err)
 	}
 	if !c.NoTest {
 		res, err := s.Alerts.TestAlert(ctx, &warrenv1.TestAlertRequest{Name: c.Name})
@@ -151,33 +118,26 @@ func (c *AlertCreate) Run(ctx context.Context, s *Session) error {
 	return s.print(c.Name)
 }
 
-func isPort(text string) bool {
-	port, err := strconv.ParseUint(text, 10, 16)
-	return err == nil && port > 0
-}
-
-// add returns the receivers with the new one.
-func (c *AlertCreate) add(all []*warrenv1.AlertReceiver, receiver *warrenv1.AlertReceiver) ([]*warrenv1.AlertReceiver, error) {
-	if slices.ContainsFunc(all, func(r *warrenv1.AlertReceiver) bool { return r.GetName() == c.Name }) {
-		return nil, failure.Usagef("there is a receiver %s already: choose another name, or run `warrenctl alert rm %s`", c.Name, c.Name)
+// wrongReceiver gives the exit code for wrong usage to an error about a receiver's name.
+func wrongReceiver(err error) error {
+	if code := connect.CodeOf(err); code == connect.CodeAlreadyExists || code == connect.CodeNotFound {
+		return failure.AsUsage(err)
 	}
-	return append(all, receiver), nil
+	return err
 }
 
-// changeAlerts changes the receivers in the settings of the cluster.
-func changeAlerts(ctx context.Context, s *Session, change func([]*warrenv1.AlertReceiver) ([]*warrenv1.AlertReceiver, error)) error {
-	return retry(func() error {
-		res, err := s.Client.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
-		if err != nil {
-			return err
-		}
-		spec := proto.CloneOf(res.GetCluster().GetSpec())
-		if spec.Alerts, err = change(spec.GetAlerts()); err != nil {
-			return err
-		}
-		_, err = s.Client.Cluster.UpdateCluster(ctx, &warrenv1.UpdateClusterRequest{Spec: spec, Version: res.GetCluster().GetMeta().GetVersion()})
+// AlertProblems is the command `alert problems`.
+type AlertProblems struct {
+	output.ListFlags `set:"columns={{.Name}}: {{.Problem}}"`
+}
+
+// Run runs the command.
+func (c *AlertProblems) Run(ctx context.Context, s *Session) error {
+	res, err := s.Alerts.ListAlerts(ctx, &warrenv1.ListAlertsRequest{})
+	if err != nil {
 		return err
-	})
+	}
+	return c.List(s.Out, view.Problems(res.GetAlerts(), s.Now()))
 }
 
 // AlertLs is the command `alert ls`.
@@ -188,7 +148,7 @@ type AlertLs struct {
 var alertReceivers = completed("alert", &kind[*warrenv1.AlertReceiverEntry]{
 	all: func(ctx context.Context, s *Session) ([]*warrenv1.AlertReceiverEntry, error) {
 		res, err := s.Client.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
-		return view.AlertReceivers(res.GetCluster()), err
+		return clusterspec.ReceiverEntries(res.GetCluster()), err
 	},
 	name:  func(e *warrenv1.AlertReceiverEntry) string { return e.GetReceiver().GetName() },
 	table: view.Alerts,
@@ -237,27 +197,15 @@ func (c *AlertResume) Run(ctx context.Context, s *Session) error {
 
 func (s *Session) pauseAlerts(ctx context.Context, names []string, paused bool) error {
 	return forEach(names, func(name string) error {
-		err := changeAlerts(ctx, s, func(all []*warrenv1.AlertReceiver) ([]*warrenv1.AlertReceiver, error) {
-			i, err := findAlert(all, name)
-			if err == nil {
-				all[i].Paused = paused
-			}
-			return all, err
-		})
+		_, err := s.Alerts.UpdateAlertReceiver(ctx, &warrenv1.UpdateAlertReceiverRequest{Name: name, Paused: &paused})
+		if connect.CodeOf(err) == connect.CodeUnimplemented {
+			err = s.pauseInSettings(ctx, name, paused)
+		}
 		if err != nil {
-			return err
+			return wrongReceiver(err)
 		}
 		return s.print(name)
 	})
-}
-
-// findAlert returns the index of the receiver with this name.
-func findAlert(all []*warrenv1.AlertReceiver, name string) (int, error) {
-	i := slices.IndexFunc(all, func(r *warrenv1.AlertReceiver) bool { return r.GetName() == name })
-	if i < 0 {
-		return 0, failure.Usagef("there is no receiver %s: list them with `warrenctl alert ls`", name)
-	}
-	return i, nil
 }
 
 // noteRestoredAlerts says that the receivers of a restored cluster are paused.
@@ -285,49 +233,24 @@ type AlertRm struct {
 // Run runs the command.
 func (c *AlertRm) Run(ctx context.Context, s *Session) error {
 	return forEach(c.Names, func(name string) error {
-		secret := ""
-		err := changeAlerts(ctx, s, func(all []*warrenv1.AlertReceiver) ([]*warrenv1.AlertReceiver, error) {
-			i, err := findAlert(all, name)
-			if err != nil {
-				return nil, err
-			}
-			secret = all[i].GetSecret()
-			return slices.Delete(all, i, i+1), nil
-		})
-		if err == nil && secret != "" {
-			_, err = s.Secrets.DeleteSecret(ctx, &warrenv1.DeleteSecretRequest{Kind: secretKind, Name: secret})
-			if connect.CodeOf(err) == connect.CodeNotFound {
-				err = nil
-			}
+		res, err := s.Alerts.DeleteAlertReceiver(ctx, &warrenv1.DeleteAlertReceiverRequest{Name: name})
+		if connect.CodeOf(err) == connect.CodeUnimplemented {
+			err = s.removeFromSettings(ctx, name)
 		}
 		if err != nil {
-			return err
+			return wrongReceiver(err)
 		}
-		s.warnOfAlertUsers(ctx, name)
+		var users []string
+		for _, service := range res.GetServices() {
+			users = append(users, "service "+service)
+		}
+		for _, schedule := range res.GetSchedules() {
+			users = append(users, "schedule "+schedule)
+		}
+		if len(users) > 0 {
+			s.warn([]string{fmt.Sprintf("%s still name %s: create it again, or let them name another receiver. "+
+				"If they name none that exists, their messages go to all", strings.Join(users, ", "), name)})
+		}
 		return s.print(name)
 	})
-}
-
-// warnOfAlertUsers prints which services and schedules still name a receiver that was removed.
-func (s *Session) warnOfAlertUsers(ctx context.Context, receiver string) {
-	var users []string
-	add := func(kind, name string, spec *warrenv1.ServiceSpec) {
-		if slices.Contains(spec.GetAlerts(), receiver) {
-			users = append(users, kind+" "+name)
-		}
-	}
-	all, err := services.all(ctx, s)
-	for _, e := range all {
-		add("service", e.GetService().GetSpec().GetName(), e.GetService().GetSpec())
-	}
-	planned, failed := schedules.all(ctx, s)
-	for _, schedule := range planned {
-		add("schedule", schedule.GetSpec().GetName(), schedule.GetSpec().GetJob())
-	}
-	if err := cmp.Or(err, failed); err != nil { // the receiver is removed, so the command has succeeded
-		s.warn([]string{fmt.Sprintf("cannot find out who names %s as receiver: %v", receiver, err)})
-	}
-	if len(users) > 0 {
-		s.warn([]string{fmt.Sprintf("%s still name %s: create it again, or let them name another receiver. If they name none that exists, their messages go to all", strings.Join(users, ", "), receiver)})
-	}
 }

@@ -391,3 +391,8 @@ func (c *ClusterCreate) keep(ctx context.Context, group *remote, first *machines
 	}
 	return nil
 }
+
+func isPort(text string) bool {
+	port, err := strconv.ParseUint(text, 10, 16)
+	return err == nil && port > 0
+}

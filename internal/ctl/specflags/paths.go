@@ -37,6 +37,11 @@ var others = map[string]string{
 	"spec.trusted_proxies":            "--trusted-proxies",
 	"spec.cron":                       "--cron",
 	"spec.timezone":                   "--timezone",
+	"receiver.name":                   "NAME",
+	"receiver.email.to":               "--email",
+	"receiver.email.from":             "--from",
+	"receiver.email.server":           "--smtp",
+	"receiver.email.user":             "--smtp-user",
 	"ttl":                             "--ttl",
 	"life":                            "--ttl",
 }

@@ -2,7 +2,6 @@ package view
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/cuemby/warren/internal/ctl/output"
@@ -10,23 +9,18 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// AlertReceivers returns who receives messages about problems, with the state of these messages.
-func AlertReceivers(cluster *warrenv1.Cluster) (all []*warrenv1.AlertReceiverEntry) {
-	for _, r := range cluster.GetSpec().GetAlerts() {
-		e := &warrenv1.AlertReceiverEntry{Receiver: r}
-		for _, d := range cluster.GetAlerts().GetDeliveries() {
-			if d.GetReceiver() == r.GetName() {
-				e.Delivery = d
-			}
-		}
-		for _, alert := range cluster.GetAlerts().GetAlerts() {
-			if slices.Contains(alert.GetPending(), r.GetName()) {
-				e.Waiting++
-			}
-		}
-		all = append(all, e)
+// Problems returns the table of `alert problems`.
+func Problems(all []*warrenv1.Alert, now time.Time) *output.Table {
+	t := &output.Table{Columns: []output.Column{
+		{Title: "OBJECT", Key: "Object"}, {Title: "NAME", Key: "Name"}, {Title: "SINCE", Key: "Since"}, {Title: "PROBLEM", Key: "Problem"},
+	}}
+	for _, a := range all {
+		t.Rows = append(t.Rows, output.Row{
+			ID: a.GetKey(), Name: a.GetObjectName(), Object: a,
+			Cells: []output.Cell{cell(texts.Enum(a.GetObject())), cell(a.GetObjectName()), cell(Ago(a.GetSince(), now)), cell(a.GetProblem())},
+		})
 	}
-	return all
+	return t
 }
 
 // Alerts returns the table of `alert ls`.

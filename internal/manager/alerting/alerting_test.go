@@ -25,19 +25,17 @@ import (
 // nasty is a problem whose text comes from a program.
 const nasty = "service web cannot run: <!channel> **bold** & \"quotes\"\r\nBcc: all@example.com"
 
-func alert(pending ...string) *warrenv1.Alert {
+func alert() *warrenv1.Alert {
 	return &warrenv1.Alert{
 		Key: "service/1/stuck", Object: warrenv1.EventObject_EVENT_OBJECT_SERVICE, ObjectId: "1", ObjectName: "web",
-		Problem: nasty, Since: timestamppb.New(statetest.Epoch), Pending: pending,
+		Problem: nasty, Since: timestamppb.New(statetest.Epoch),
+		Remedy: "read its output", Command: "warrenctl why service web", State: warrenv1.ConditionState_CONDITION_STATE_DOWN,
 	}
 }
 
 func sender(secret string) *Sender {
 	return &Sender{
 		Secret: func(state.Snapshot, string, uint64) ([]byte, error) { return []byte(secret + "\n"), nil },
-		Explain: func(state.Snapshot, *warrenv1.Alert) *warrenv1.ExplainResponse {
-			return &warrenv1.ExplainResponse{Causes: []*warrenv1.Cause{{Message: "exit code 1", Remedy: "read its output"}}}
-		},
 	}
 }
 
@@ -55,7 +53,7 @@ func TestMessagesOfAllKinds(t *testing.T) {
 	pagerDuty = server.URL + "/pagerduty"
 	s := statetest.New(t, statetest.Cluster()).Snapshot()
 	for kind, want := range map[warrenv1.AlertKind][]string{
-		warrenv1.AlertKind_ALERT_KIND_WEBHOOK:   {"/hook/T1/", `"status":"problem"`, `"remedy":"read its output"`, `"command":"warrenctl why service web"`},
+		warrenv1.AlertKind_ALERT_KIND_WEBHOOK:   {"/hook/T1/", `"status":"problem"`, `"state":"down"`, `"remedy":"read its output"`, `"command":"warrenctl why service web"`},
 		warrenv1.AlertKind_ALERT_KIND_SLACK:     {"/hook/T1/", `&lt;!channel&gt; **bold** &amp; `, "Remedy: read its output"},
 		warrenv1.AlertKind_ALERT_KIND_TEAMS:     {"/hook/T1/", `"type":"TextRun"`, "<!channel> **bold**"},
 		warrenv1.AlertKind_ALERT_KIND_NTFY:      {"/hook", `"topic":"T1"`, `"priority":4`},
@@ -159,7 +157,7 @@ func TestMessagesAboutManyProblemsFit(t *testing.T) {
 		warrenv1.AlertKind_ALERT_KIND_NTFY: 4096, warrenv1.AlertKind_ALERT_KIND_SLACK: 4096, warrenv1.AlertKind_ALERT_KIND_TEAMS: 28 << 10,
 	} {
 		accepted, err := sender(server.URL+"/hook").Send(t.Context(), s, &warrenv1.AlertReceiver{Kind: kind, Secret: "x"}, alerts)
-		if err != nil || len(accepted) != len(alerts) || len(body) > limit || !strings.Contains(string(body), "1000 problems") || !strings.Contains(string(body), "more: `warrenctl dashboard`") {
+		if err != nil || len(accepted) != len(alerts) || len(body) > limit || !strings.Contains(string(body), "1000 problems") || !strings.Contains(string(body), "more: `warrenctl alert problems`") {
 			t.Errorf("%v: error %v, %d bytes: %s", kind, err, len(body), body)
 		}
 	}
@@ -201,8 +199,8 @@ func TestMessageWaitsForReceiver(t *testing.T) {
 		}
 		store := statetest.New(t, secret, statetest.Cluster(func(c *warrenv1.Cluster) {
 			c.Spec.Alerts = []*warrenv1.AlertReceiver{{Name: "ops", Kind: warrenv1.AlertKind_ALERT_KIND_SLACK, Secret: "x"}}
-			c.Alerts = &warrenv1.AlertState{Alerts: []*warrenv1.Alert{alert("ops")}}
-		}))
+			c.Alerts = &warrenv1.AlertState{Alerts: []*warrenv1.Alert{{Key: "node/n1/down", Pending: []string{"ops"}}}}
+		}), statetest.Node("n1", func(n *warrenv1.Node) { n.Status.State = warrenv1.NodeState_NODE_STATE_DOWN }))
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() {

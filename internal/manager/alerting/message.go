@@ -1,7 +1,6 @@
 package alerting
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -14,6 +13,9 @@ import (
 // maxText limits the length of a text, in bytes. Longer ones become attachments in ntfy (from 4,096
 // bytes), and are hard to read in Slack (from 4,000 characters). Teams refuses more than 28 KB.
 const maxText = 3500
+
+// maxTitle limits the length of a problem in a title, in bytes. The text repeats a longer problem.
+const maxTitle = 200
 
 // message is what a webhook receives, as JSON.
 type message struct {
@@ -34,26 +36,38 @@ type item struct {
 	Since    time.Time  `json:"since"`
 	SolvedAt *time.Time `json:"solved_at,omitempty"`
 	Removed  bool       `json:"removed,omitempty"` // the problem is solved because its object was removed
+	// State is degraded, down or failed. It is empty for a solved problem, and if the object still works.
+	State    string     `json:"state,omitempty"`
+	Affected []affected `json:"affected,omitempty"`
+}
+
+// affected is an object that is down or degraded with the object of a problem.
+type affected struct {
+	Object string `json:"object"` // service or volume
+	Name   string `json:"name"`
+	State  string `json:"state"`
 }
 
 const problem, solved, test = "problem", "solved", "test"
 
-// newMessage describes the alerts. `explain` returns what `warrenctl why` shows for an object, or nil.
-func newMessage(s state.Snapshot, alerts []*warrenv1.Alert, explain func(state.Snapshot, *warrenv1.Alert) *warrenv1.ExplainResponse) message {
+// newMessage describes the alerts.
+func newMessage(s state.Snapshot, alerts []*warrenv1.Alert) message {
 	m := message{Cluster: s.Cluster().GetSpec().GetName()}
 	for _, a := range alerts {
-		kind := texts.Enum(a.GetObject())
-		i := item{Key: a.GetKey(), Status: problem, Object: kind, Name: a.GetObjectName(), Problem: a.GetProblem(), Since: a.GetSince().AsTime()}
+		i := item{
+			Key: a.GetKey(), Status: problem, Object: texts.Enum(a.GetObject()), Name: a.GetObjectName(),
+			Problem: a.GetProblem(), Since: a.GetSince().AsTime(),
+		}
 		if a.GetSolvedAt() != nil {
-			at := a.GetSolvedAt().AsTime()
-			i.Status, i.SolvedAt, i.Removed = solved, &at, a.GetRemoved()
+			i.Status, i.SolvedAt, i.Removed = solved, new(a.GetSolvedAt().AsTime()), a.GetRemoved()
 		} else {
-			i.Command, i.Remedy = cmp.Or(a.GetCommand(), "warrenctl why "+kind+" "+a.GetObjectName()), a.GetRemedy()
-			if i.Remedy == "" {
-				for _, cause := range explain(s, a).GetCauses() {
-					i.Remedy = cmp.Or(i.Remedy, cause.GetRemedy())
-				}
+			i.Command, i.Remedy = a.GetCommand(), a.GetRemedy()
+			if a.GetState() != warrenv1.ConditionState_CONDITION_STATE_UNSPECIFIED {
+				i.State = texts.Enum(a.GetState())
 			}
+		}
+		for _, o := range a.GetAffected() {
+			i.Affected = append(i.Affected, affected{texts.Enum(o.GetObject()), o.GetName(), texts.Enum(o.GetState())})
 		}
 		m.Alerts = append(m.Alerts, i)
 	}
@@ -63,7 +77,7 @@ func newMessage(s state.Snapshot, alerts []*warrenv1.Alert, explain func(state.S
 // title returns the message in one line.
 func (m *message) title() string {
 	if len(m.Alerts) == 1 {
-		return fmt.Sprintf("[%s] %s%s", m.Cluster, prefix(m.Alerts[0]), m.Alerts[0].Problem)
+		return fmt.Sprintf("[%s] %s%s", m.Cluster, prefix(m.Alerts[0]), texts.Shorten(m.Alerts[0].Problem, maxTitle))
 	}
 	var counts []string
 	if n := m.count(problem); n > 0 {
@@ -97,11 +111,11 @@ func (m *message) text() string {
 	var b strings.Builder
 	for n, a := range m.Alerts {
 		part := a.text()
-		if len(m.Alerts) > 1 {
+		if len(m.Alerts) > 1 || len(a.Problem) > maxTitle {
 			part = prefix(a) + a.Problem + "\n" + part
 		}
 		if n > 0 && b.Len()+len(part) > maxText {
-			fmt.Fprintf(&b, "And %d more: `warrenctl dashboard` shows all problems.\n", len(m.Alerts)-n)
+			fmt.Fprintf(&b, "And %d more: `warrenctl alert problems` shows all of them.\n", len(m.Alerts)-n)
 			break
 		}
 		b.WriteString(texts.Shorten(part, maxText))

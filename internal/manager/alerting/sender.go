@@ -28,6 +28,8 @@ const (
 	maxQuote = 200
 	// minSecret is the length from which a part of a URL may be secret, in bytes.
 	minSecret = 8
+	// maxSummary is PagerDuty's limit for the summary of an event.
+	maxSummary = 1024
 	// maxRedirects limits how many redirects a request follows.
 	maxRedirects = 10
 )
@@ -48,8 +50,6 @@ var pagerDuty = "https://events.pagerduty.com/v2/enqueue"
 type Sender struct {
 	// Secret returns one version of a secret's value.
 	Secret func(s state.Snapshot, id string, version uint64) ([]byte, error)
-	// Explain returns what `warrenctl why` shows for the object of an alert, or nil.
-	Explain func(state.Snapshot, *warrenv1.Alert) *warrenv1.ExplainResponse
 }
 
 // Test sends a test message.
@@ -68,7 +68,7 @@ func (s *Sender) Test(ctx context.Context, snapshot state.Snapshot, to *warrenv1
 // Send sends one message about the alerts, or one about each alert to PagerDuty. It returns the alerts
 // that the receiver has accepted: if there is an error, some of them may be missing.
 func (s *Sender) Send(ctx context.Context, snapshot state.Snapshot, to *warrenv1.AlertReceiver, alerts []*warrenv1.Alert) ([]*warrenv1.Alert, error) {
-	accepted, err := s.send(ctx, snapshot, to, newMessage(snapshot, alerts, s.Explain))
+	accepted, err := s.send(ctx, snapshot, to, newMessage(snapshot, alerts))
 	return alerts[:accepted], err
 }
 
@@ -159,9 +159,10 @@ func pagerDutyEvent(key, cluster string, alert item) any {
 	case test:
 		severity = "info"
 	}
+	summary := texts.Shorten("["+cluster+"] "+alert.Problem, maxSummary)
 	return map[string]any{
 		"routing_key": key, "event_action": action, "dedup_key": alert.Key,
-		"payload": map[string]any{"summary": "[" + cluster + "] " + alert.Problem, "source": alert.Name, "severity": severity, "custom_details": alert},
+		"payload": map[string]any{"summary": summary, "source": alert.Name, "severity": severity, "custom_details": alert},
 	}
 }
 

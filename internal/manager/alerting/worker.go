@@ -1,20 +1,16 @@
 package alerting
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
+	"github.com/cuemby/warren/internal/clusterspec"
+	"github.com/cuemby/warren/internal/manager/alerts"
 	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -28,8 +24,6 @@ const (
 	lastWait  = 10 * time.Minute
 	// writeWait is the wait before a result is proposed again.
 	writeWait = time.Second
-	// maxError limits the length of a recorded error, in bytes.
-	maxError = 300
 )
 
 // Options configures a Worker. All fields are required.
@@ -60,7 +54,7 @@ func (w *Worker) Run(ctx context.Context) error {
 		}
 		for _, receiver := range s.Cluster().GetSpec().GetAlerts() {
 			name := receiver.GetName()
-			if busy[name] != nil || receiver.GetPaused() || len(pendingFor(s, name)) == 0 {
+			if busy[name] != nil || receiverOf(s, name) == nil || len(clusterspec.Waiting(s.Cluster().GetAlerts(), name)) == 0 {
 				continue
 			}
 			delivering, cancel := context.WithCancel(ctx)
@@ -86,22 +80,10 @@ func (w *Worker) Run(ctx context.Context) error {
 
 // receiverOf returns the receiver with this name, or nil if it does not exist or is paused.
 func receiverOf(s state.Snapshot, name string) *warrenv1.AlertReceiver {
-	for _, r := range s.Cluster().GetSpec().GetAlerts() {
-		if r.GetName() == name && !r.GetPaused() {
-			return r
-		}
+	if r := clusterspec.Receiver(s.Cluster().GetSpec(), name); !r.GetPaused() {
+		return r
 	}
 	return nil
-}
-
-// pendingFor returns the alerts about which a receiver still has to get a message.
-func pendingFor(s state.Snapshot, receiver string) (pending []*warrenv1.Alert) {
-	for _, alert := range s.Cluster().GetAlerts().GetAlerts() {
-		if slices.Contains(alert.GetPending(), receiver) {
-			pending = append(pending, alert)
-		}
-	}
-	return pending
 }
 
 // deliver sends a receiver one message about everything that is pending. It tries again until the
@@ -109,19 +91,20 @@ func pendingFor(s state.Snapshot, receiver string) (pending []*warrenv1.Alert) {
 func (w *Worker) deliver(ctx context.Context, name string) {
 	wait := gather
 	for retry := firstWait; times.Wait(ctx, wait); retry = min(2*retry, lastWait) {
-		s := w.o.Store.Snapshot()
-		receiver, alerts := receiverOf(s, name), pendingFor(s, name)
-		if receiver == nil || len(alerts) == 0 {
+		var batch alerts.Batch
+		s, written := w.write(ctx, func(s state.Snapshot, t *state.Transaction) { batch = alerts.Prepare(s, t, name, time.Now()) })
+		receiver := receiverOf(s, name)
+		if !written || receiver == nil || len(batch.Alerts) == 0 {
 			return
 		}
-		accepted, err := w.o.Sender.Send(ctx, s, receiver, alerts)
+		accepted, err := w.o.Sender.Send(ctx, s, receiver, batch.Alerts)
 		if ctx.Err() != nil {
 			return
 		}
 		if err != nil {
 			w.o.Logger.Warn("could not send an alert", "receiver", name, "error", err)
 		}
-		w.record(ctx, name, accepted, err)
+		w.write(ctx, func(s state.Snapshot, t *state.Transaction) { batch.Record(s, t, len(accepted), err, time.Now()) })
 		if err == nil {
 			return
 		}
@@ -132,45 +115,24 @@ func (w *Worker) deliver(ctx context.Context, name string) {
 	}
 }
 
-// record stores the result of a message, and which alerts the receiver has accepted. It tries again until it succeeds or ctx ends.
-func (w *Worker) record(ctx context.Context, receiver string, alerts []*warrenv1.Alert, failure error) {
-	delivery := &warrenv1.AlertDelivery{Receiver: receiver, At: timestamppb.Now()}
+// write proposes the transaction that `build` creates from a snapshot, and returns this snapshot. It tries
+// again until it succeeds or ctx ends.
+func (w *Worker) write(ctx context.Context, build func(state.Snapshot, *state.Transaction)) (s state.Snapshot, written bool) {
 	for {
-		s := w.o.Store.Snapshot()
+		s = w.o.Store.Snapshot()
 		t := state.New(time.Now())
-		state.Update(t, s.Cluster(), func(c *warrenv1.Cluster) {
-			if c.Alerts == nil {
-				c.Alerts = &warrenv1.AlertState{}
-			}
-			if failure != nil {
-				delivery.Error, delivery.FailingSince = texts.Shorten(failure.Error(), maxError), delivery.GetAt()
-			}
-			c.Alerts.Deliveries = slices.DeleteFunc(c.Alerts.Deliveries, func(d *warrenv1.AlertDelivery) bool {
-				if d.GetReceiver() == receiver && failure != nil {
-					delivery.FailingSince = cmp.Or(d.GetFailingSince(), delivery.GetAt())
-				}
-				return d.GetReceiver() == receiver
-			})
-			c.Alerts.Deliveries = append(c.Alerts.Deliveries, delivery)
-			for _, alert := range c.Alerts.Alerts {
-				// If the alert has changed since, another message follows.
-				sent := slices.ContainsFunc(alerts, func(a *warrenv1.Alert) bool {
-					return a.GetKey() == alert.GetKey() && proto.Equal(a.GetSolvedAt(), alert.GetSolvedAt())
-				})
-				if sent {
-					alert.Pending = slices.DeleteFunc(alert.Pending, func(r string) bool { return r == receiver })
-				}
-			}
-		})
+		if build(s, t); t.Len() == 0 {
+			return s, true
+		}
 		refused, err := w.o.Proposer.Propose(ctx, t)
 		if err == nil && refused == nil {
-			return
+			return s, true
 		}
 		if err == nil && !errors.Is(refused[0], state.ErrMalformed) {
 			continue // the cluster object has changed since the snapshot
 		}
 		if !times.Wait(ctx, writeWait) {
-			return
+			return s, false
 		}
 	}
 }

@@ -7,10 +7,12 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/times"
+	"github.com/cuemby/warren/internal/clusterspec"
+	"github.com/cuemby/warren/internal/manager/condition"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -25,81 +27,74 @@ const (
 	failingTime = time.Hour
 )
 
-func managerProblems(s state.Snapshot, now time.Time) (found []*warrenv1.Alert, next time.Time) {
-	// alert adds a problem that exists from the time `from` on.
-	alert := func(from time.Time, a *warrenv1.Alert) {
-		if now.Before(from) {
-			next = times.Earlier(next, from)
-			return
-		}
-		found = append(found, a)
+func (f *findings) managers() {
+	cluster, managers := proto.CloneOf(f.about), 0
+	type fault struct {
+		name string
+		*warrenv1.Condition
 	}
-	managers := 0
-	var away []time.Time
-	var names []string
-	for m := range s.Members() {
+	var faults []fault
+	for m := range f.Members() {
 		managers++
 		id, name := m.GetMeta().GetId(), cmp.Or(m.GetHostname(), m.GetMeta().GetId())
-		if since := m.GetUnreachableSince(); since != nil {
-			away, names = append(away, since.AsTime()), append(names, name)
+		f.describe(warrenv1.EventObject_EVENT_OBJECT_MANAGER, id, name, nil)
+		c := f.OfManager(&warrenv1.Manager{Id: id, Voter: true})
+		f.wake(c.GetValidUntil().AsTime())
+		if specs.IsProblem(c.GetState()) {
+			faults = append(faults, fault{name, c})
+		}
+		if m.GetUnreachableSince() != nil {
 			continue
 		}
-		if at := renewedUntil(m.GetCertificateExpiresAt(), s.Cluster()); !at.IsZero() {
-			alert(at, &warrenv1.Alert{
-				Key: managersKey + "/certificate-" + id, Object: warrenv1.EventObject_EVENT_OBJECT_MANAGER, ObjectId: id, ObjectName: name,
-				Problem: notRenewed("manager", name, m.GetCertificateExpiresAt()), Remedy: "its log has the reason: `journalctl -u warren-manager`", Command: "warrenctl manager ls",
-			})
+		if specs.IsProblem(c.GetState()) {
+			p := f.add("degraded-"+id, "manager %s %s%s", name, verb(c.GetState()), because(c.GetReason()))
+			p.with(c)
+			p.from = c.GetSince().AsTime().Add(condition.OutageTime)
+		}
+		if f.reached(renewedUntil(m.GetCertificateExpiresAt(), f.Cluster())) {
+			p := f.add("certificate-"+id, "%s", notRenewed("manager", name, m.GetCertificateExpiresAt()))
+			p.Remedy = "its log has the reason: `journalctl -u warren-manager`"
 		}
 	}
 	// With one or two managers, no failure is tolerated at any time. This is no problem that begins or
 	// ends: `cluster info` shows it.
-	if tolerated := (managers - 1) / 2; tolerated > 0 && len(away) >= tolerated {
-		slices.SortFunc(away, time.Time.Compare)
-		alert(away[tolerated-1].Add(restartTime), &warrenv1.Alert{
-			Key: managersKey + "/quorum", Object: warrenv1.EventObject_EVENT_OBJECT_CLUSTER, ObjectId: s.Cluster().GetMeta().GetId(), ObjectName: s.Cluster().GetSpec().GetName(),
-			Problem: fmt.Sprintf("no other manager can fail: %d of %d are away (%s)", len(away), managers, strings.Join(names, ", ")),
-			Remedy:  fmt.Sprintf("start warren-manager there, and with autolock unlock it; or remove a manager that is lost: `warrenctl manager rm %s`", names[0]), Command: "warrenctl manager ls",
-		})
+	if tolerated := (managers - 1) / 2; tolerated > 0 && len(faults) >= tolerated {
+		slices.SortStableFunc(faults, func(a, b fault) int { return a.GetSince().AsTime().Compare(b.GetSince().AsTime()) })
+		var names []string
+		for _, m := range faults {
+			names = append(names, m.name+" "+verb(m.GetState()))
+		}
+		f.about = cluster
+		p := f.add("quorum", "no other manager can fail: of %d managers, %s", managers, strings.Join(names, ", "))
+		p.State, p.Since = condition.Degraded, faults[tolerated-1].GetSince()
+		p.Remedy, p.from = faults[0].name+": "+faults[0].GetRemedy(), p.GetSince().AsTime().Add(condition.RebootTime)
 	}
-	return found, next
+	for _, p := range f.problems {
+		p.Command = "warrenctl manager ls"
+	}
 }
 
-// receiverProblems returns the receivers that refuse their messages. The others hear of them.
-func receiverProblems(cluster *warrenv1.Cluster, now time.Time) (found []*warrenv1.Alert, next time.Time) {
-	for _, r := range cluster.GetSpec().GetAlerts() {
-		d := deliveryOf(cluster.GetAlerts(), r.GetName())
-		if d.GetFailingSince() == nil || r.GetPaused() {
-			continue
-		}
-		if from := d.GetFailingSince().AsTime().Add(failingTime); now.Before(from) {
-			next = times.Earlier(next, from)
+// receivers adds the receivers that refuse their messages. The others hear of them.
+func (f *findings) receivers() {
+	all := f.Cluster().GetSpec().GetAlerts()
+	for _, r := range all {
+		name := r.GetName()
+		d := clusterspec.Delivery(f.Cluster().GetAlerts(), name)
+		if d.GetFailingSince() == nil || r.GetPaused() || !f.reached(d.GetFailingSince().AsTime().Add(failingTime)) {
 			continue
 		}
 		var others []string
-		for _, other := range cluster.GetSpec().GetAlerts() {
+		for _, other := range all {
 			if other != r && !other.GetOnlyNamed() {
 				others = append(others, other.GetName())
 			}
 		}
 		if len(others) > 0 {
-			found = append(found, &warrenv1.Alert{
-				Key: clusterKey + "/receiver-" + r.GetName(), Object: warrenv1.EventObject_EVENT_OBJECT_CLUSTER, ObjectId: cluster.GetMeta().GetId(), ObjectName: cluster.GetSpec().GetName(),
-				Problem: fmt.Sprintf("messages about problems do not reach %s%s", r.GetName(), because(d.GetError())),
-				Remedy:  fmt.Sprintf("`warrenctl alert test %s` tries again; to change the receiver, remove it and create it again", r.GetName()), Command: "warrenctl alert ls",
-				Receivers: others,
-			})
+			p := f.add("receiver-"+name, "messages about problems do not reach %s%s", name, because(d.GetError()))
+			p.Remedy = fmt.Sprintf("`warrenctl alert test %s` tries again; to change the receiver, remove it and create it again", name)
+			p.Command, p.Receivers, p.Since = "warrenctl alert ls", others, d.GetFailingSince()
 		}
 	}
-	return found, next
-}
-
-// deliveryOf returns the latest attempt to send a message to a receiver, or nil.
-func deliveryOf(state *warrenv1.AlertState, receiver string) *warrenv1.AlertDelivery {
-	i := slices.IndexFunc(state.GetDeliveries(), func(d *warrenv1.AlertDelivery) bool { return d.GetReceiver() == receiver })
-	if i < 0 {
-		return nil
-	}
-	return state.GetDeliveries()[i]
 }
 
 // renewedUntil returns when the certificate of a node or a manager must have been renewed, or the zero

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/lifecycle"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/cuemby/warren/internal/manager/condition"
 	"github.com/cuemby/warren/internal/manager/netconfig"
-	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/progress"
-	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
@@ -20,51 +20,75 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-const (
-	// fullDisk is the part of a disk, in percent, that must be free. Before, the agent has removed
-	// all unused images: it begins at 15 %.
-	fullDisk = 10
-	// restartTime is how long a machine may need to restart, for example in an upgrade. Until then,
-	// a node that has announced its end, and a manager that is away, are no problems.
-	restartTime = 10 * time.Minute
-	// placementTime is how long a task may wait for a node. In this time, a node that restarts is back,
-	// and a user has added the node that a new service needs.
-	placementTime = 2 * time.Minute
-	// maxCause limits how much of a program's text an alert contains, in bytes.
-	maxCause = 300
-)
+// maxCause limits how much of a program's text an alert contains, in bytes.
+const maxCause = 300
 
-// problems returns the problems of one object, and when to look again if nothing changes. The key has
-// the form KIND/ID. An object that does not exist any more has no problems.
-func problems(s state.Snapshot, key string, now time.Time) (found []*warrenv1.Alert, next time.Time) {
-	kind, id, _ := strings.Cut(key, "/")
-	switch kind {
-	case serviceKey:
-		if service := s.Service(id); service != nil && !service.GetRemoving() {
-			found, next = serviceProblems(s, service, now)
-			ofUpdates, at := autoUpdateProblems(service, now)
-			return append(found, ofUpdates...), times.Earlier(next, at)
-		}
-	case nodeKey:
-		if node := s.Node(id); node != nil {
-			return nodeProblems(s, node, now)
-		}
-	case scheduleKey:
-		if schedule := s.Schedule(id); schedule != nil {
-			return scheduleProblems(schedule), time.Time{}
-		}
-	case managersKey:
-		return managerProblems(s, now)
-	case clusterKey:
-		return receiverProblems(s.Cluster(), now)
-	}
-	return nil, time.Time{}
+// problem is something that is wrong now. It keeps an alert with its key open.
+type problem struct {
+	*warrenv1.Alert
+	// from is the time from which the problem also opens a new alert. Zero means never.
+	from time.Time
 }
 
-// wasRemoved reports whether the object of an alert does not exist any more.
-func wasRemoved(s state.Snapshot, alert *warrenv1.Alert) bool {
-	kind, id, _ := strings.Cut(keyOf(alert), "/")
-	switch kind {
+func (p *problem) due(now time.Time) bool { return p != nil && !p.from.IsZero() && !now.Before(p.from) }
+
+// with copies a condition into the problem.
+func (p *problem) with(c *warrenv1.Condition) {
+	p.State, p.Remedy, p.Since = c.GetState(), c.GetRemedy(), c.GetSince()
+	p.Affected, p.AffectedCount = c.GetAffected(), c.GetAffectedCount()
+}
+
+// finder finds the problems in one snapshot.
+type finder struct {
+	condition.Judge
+	now time.Time
+	// working is nil outside the control loop.
+	working workingSince
+}
+
+func newFinder(s state.Snapshot, now time.Time, working workingSince) finder {
+	return finder{condition.New(s, now), now, working}
+}
+
+// findings are the problems of one object.
+type findings struct {
+	finder
+	about    *warrenv1.Alert // the fields that all problems share; the key is that of the object
+	problems []*problem
+	next     time.Time // when to look at the object again, even if nothing changes
+}
+
+// find returns the problems of one object. The key has the form KIND/ID. An object that does not exist
+// any more has no problems.
+func (f finder) find(key string) *findings {
+	kind, id, _ := strings.Cut(key, "/")
+	found := &findings{finder: f, about: &warrenv1.Alert{
+		Key: key, Object: warrenv1.EventObject_EVENT_OBJECT_CLUSTER,
+		ObjectId: f.Cluster().GetMeta().GetId(), ObjectName: f.Cluster().GetSpec().GetName(),
+	}}
+	switch {
+	case wasRemoved(f.Snapshot, key):
+		delete(f.working, key)
+	case kind == serviceKey:
+		found.service(f.Service(id))
+	case kind == nodeKey:
+		found.node(f.Node(id))
+	case kind == scheduleKey:
+		found.schedule(f.Schedule(id))
+	case kind == managersKey:
+		found.managers()
+	case kind == clusterKey:
+		found.receivers()
+	}
+	for _, p := range found.problems {
+		found.wake(p.from)
+	}
+	return found
+}
+
+// wasRemoved reports whether the object with this key does not exist any more.
+func wasRemoved(s state.Snapshot, key string) bool {
+	switch kind, id, _ := strings.Cut(key, "/"); kind {
 	case serviceKey:
 		return s.Service(id) == nil || s.Service(id).GetRemoving()
 	case nodeKey:
@@ -75,28 +99,100 @@ func wasRemoved(s state.Snapshot, alert *warrenv1.Alert) bool {
 	return false
 }
 
-// isHandled reports whether a person works on the object of an alert, so that new problems need no
-// message.
-func isHandled(s state.Snapshot, alert *warrenv1.Alert) bool {
-	return alert.GetObject() == warrenv1.EventObject_EVENT_OBJECT_NODE && s.Node(alert.GetObjectId()).GetSpec().GetAvailability() == warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN
+// get returns the problem with the key of an alert, or nil.
+func (f *findings) get(key string) *problem {
+	for _, p := range f.problems {
+		if p.GetKey() == key {
+			return p
+		}
+	}
+	return nil
 }
 
-func serviceProblems(s state.Snapshot, service *warrenv1.Service, now time.Time) (found []*warrenv1.Alert, next time.Time) {
-	alert := func(kind, remedy, format string, args ...any) {
-		found = append(found, &warrenv1.Alert{
-			Key: serviceKey + "/" + service.GetMeta().GetId() + "/" + kind, Object: warrenv1.EventObject_EVENT_OBJECT_SERVICE,
-			ObjectId: service.GetMeta().GetId(), ObjectName: service.GetSpec().GetName(), Problem: fmt.Sprintf(format, args...), Remedy: remedy,
-			Receivers: service.GetSpec().GetAlerts(),
-		})
+// describe sets the object of the problems that follow.
+func (f *findings) describe(object warrenv1.EventObject, id, name string, receivers []string) {
+	f.about.Object, f.about.ObjectId, f.about.ObjectName, f.about.Receivers = object, id, name, receivers
+}
+
+// add adds a problem that is due now. Its kind is part of the alert's key, which webhooks receive: the
+// kinds of released versions must not change.
+func (f *findings) add(kind, format string, args ...any) *problem {
+	p := &problem{proto.CloneOf(f.about), f.now}
+	p.Key, p.Problem = p.GetKey()+"/"+kind, fmt.Sprintf(format, args...)
+	f.problems = append(f.problems, p)
+	return p
+}
+
+// wake makes the loop look at the object again at a time, if it is in the future.
+func (f *findings) wake(at time.Time) {
+	if at.After(f.now) {
+		f.next = times.Earlier(f.next, at)
 	}
-	name, rollout := service.GetSpec().GetName(), service.GetRollout()
+}
+
+// reached reports whether a time has come. If not, the loop looks at the object again then.
+func (f *findings) reached(at time.Time) bool {
+	f.wake(at)
+	return !at.IsZero() && !at.After(f.now)
+}
+
+func (f *findings) service(service *warrenv1.Service) {
+	spec, name := service.GetSpec(), service.GetSpec().GetName()
+	f.describe(warrenv1.EventObject_EVENT_OBJECT_SERVICE, service.GetMeta().GetId(), name, spec.GetAlerts())
+	f.routes(service)
+	f.autoUpdates(service)
+	if specs.IsJob(spec) {
+		// The user who has started a job sees its result, and a schedule reports that of its jobs.
+		if service.GetJob().GetState() == warrenv1.JobState_JOB_STATE_FAILED && len(spec.GetAlerts()) > 0 && spec.GetLabels()[specs.ScheduleLabel] == "" {
+			f.add("failed", "job %s has failed%s", name, because(service.GetJob().GetMessage())).with(f.OfService(service, nil))
+		}
+		return
+	}
+	p := progress.Summary(f.Snapshot, service)
+	c := f.OfService(service, p)
+	f.wake(c.GetValidUntil().AsTime())
+	worked := f.working.observe(f, service, c)
+	paused := f.rollout(service, p, c)
+	if wrong := f.ServiceProblem(service, p, worked); wrong != nil {
+		stuck := f.add("stuck", "service %s %s%s", name, verb(wrong.GetState()), because(wrong.GetReason()))
+		stuck.with(wrong.Condition)
+		if stuck.from = wrong.From; paused {
+			stuck.from = time.Time{}
+		}
+	}
+}
+
+// rollout adds the problem of an update that has failed. It reports whether the update is paused: this
+// problem then includes the condition c of the service.
+func (f *findings) rollout(service *warrenv1.Service, p *warrenv1.ServiceProgress, c *warrenv1.Condition) (paused bool) {
+	name, r := service.GetSpec().GetName(), service.GetRollout()
 	switch {
-	case rollout.GetRollback() && rollout.GetReason() != nil:
-		alert("rollback", "", "the update of service %s was rolled back%s", name, because(rollout.GetMessage()))
-	case rollout.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_PAUSED && !service.GetOrders().GetPaused():
-		alert("paused", "", "the update of service %s has failed and is paused%s", name, because(rollout.GetMessage()))
+	case r.GetRollback() && r.GetReason() != nil:
+		f.add("rollback", "the update of service %s was rolled back%s", name, because(r.GetMessage())).Remedy = f.RolloutRemedy(service, p)
+	case r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_PAUSED && !service.GetOrders().GetPaused():
+		found := f.add("paused", "the update of service %s has failed and is paused%s", name, because(r.GetMessage()))
+		found.State = condition.Degraded
+		if isOutage(c.GetState()) {
+			found.with(c)
+			found.Problem += "; the service " + verb(c.GetState())
+			found.from = c.GetSince().AsTime().Add(condition.OutageTime)
+		}
+		found.Remedy = f.RolloutRemedy(service, p)
+		return true
 	}
-	for _, c := range overdueCertificates(s, service) {
+	return false
+}
+
+// routes adds the overdue certificates of a service's routes, one for each host.
+func (f *findings) routes(service *warrenv1.Service) {
+	routes := service.GetSpec().GetRoutes()
+	if len(routes) == 0 {
+		return
+	}
+	for _, c := range netconfig.CertificateNode(f.Snapshot).GetFacts().GetOverdueCertificates() {
+		if !slices.ContainsFunc(routes, func(r *warrenv1.Route) bool { return r.GetHost() == c.GetHost() && specs.NeedsCertificate(r) }) {
+			continue
+		}
 		text, remedy := "has not been obtained", "`warrenctl route ls` shows its state"
 		if expires := c.GetExpiresAt(); expires != nil {
 			text = "expires on " + expires.AsTime().Format(time.DateOnly) + ", and was not renewed"
@@ -107,118 +203,76 @@ func serviceProblems(s state.Snapshot, service *warrenv1.Service, now time.Time)
 		} else if c.GetFromSecret() {
 			remedy = "store a new certificate in the secret of the route: `warrenctl secret update`"
 		}
-		alert("certificate-"+c.GetHost(), remedy, "the certificate of %s %s", c.GetHost(), text)
-		found[len(found)-1].Command = "warrenctl route ls"
+		p := f.add("certificate-"+c.GetHost(), "the certificate of %s %s", c.GetHost(), text)
+		p.Remedy, p.Command = remedy, "warrenctl route ls"
 	}
-	if specs.IsJob(service.GetSpec()) {
-		// The user who has started a job sees its result, and a schedule reports that of its jobs.
-		if service.GetJob().GetState() == warrenv1.JobState_JOB_STATE_FAILED && len(service.GetSpec().GetAlerts()) > 0 && service.GetSpec().GetLabels()[specs.ScheduleLabel] == "" {
-			alert("failed", "", "job %s has failed%s", name, because(service.GetJob().GetMessage()))
-		}
-		return found, time.Time{}
-	}
-	p := progress.Summary(s, service)
-	at := p.GetStuckAt().AsTime()
-	if p.GetStuckReason() == nil {
-		if at = noNodeSince(s, service, p); at.IsZero() {
-			return found, time.Time{}
-		}
-		at = at.Add(placementTime)
-	}
-	if now.Before(at) {
-		return found, at
-	}
-	alert(stuckKind, "", "service %s cannot run: %d of %d tasks run%s", name, p.GetRunning(), p.GetDesired(), because(p.GetReason()))
-	return found, time.Time{}
 }
 
-// noNodeSince returns since when a task of a service waits, because no node fits it. It returns the zero
-// time if enough tasks run, or if a person has probably caused the shortage by a drain: some tasks run,
-// and a drained node would fit.
-func noNodeSince(s state.Snapshot, service *warrenv1.Service, p *warrenv1.ServiceProgress) (since time.Time) {
-	if p.GetRunning() >= p.GetDesired() || specs.AwaitsDependencies(service) || p.GetRunning() > 0 && fitsDrainedNode(s, service) {
-		return time.Time{}
-	}
-	for t := range s.TasksByService(service.GetMeta().GetId()) {
-		if lifecycle.Wanted(t) && slot.Unassigned(t) {
-			since = times.Earlier(since, t.GetMeta().GetCreatedAt().AsTime())
+// autoUpdates adds a problem if the automatic updates of a service cannot work.
+func (f *findings) autoUpdates(service *warrenv1.Service) {
+	for _, o := range specs.UpdateObstacles(service) {
+		if o.GetAlertAt() != nil && f.reached(o.GetAlertAt().AsTime()) {
+			name := service.GetSpec().GetName()
+			text, remedy := reason.UpdateObstacle(o, name)
+			f.add("auto-update", "the automatic updates of service %s do not work%s", name, because(text)).Remedy = remedy
+			return
 		}
 	}
-	return since
 }
 
-func fitsDrainedNode(s state.Snapshot, service *warrenv1.Service) bool {
-	rules, err := placement.Compile(service.GetSpec().GetPlacement())
-	if err != nil {
-		return false
-	}
-	for n := range s.Nodes() {
-		if n.GetSpec().GetAvailability() == warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN && rules.Admits(n) {
-			return true
+func (f *findings) node(node *warrenv1.Node) {
+	id, status := node.GetMeta().GetId(), node.GetStatus()
+	name := f.NodeName(id)
+	f.describe(warrenv1.EventObject_EVENT_OBJECT_NODE, id, name, nil)
+	f.wake(f.OfNode(node).GetValidUntil().AsTime())
+	for _, wrong := range f.NodeProblems(node) {
+		p := f.add(wrong.Kind, "node %s %s", name, verb(wrong.GetState()))
+		p.with(wrong.Condition)
+		if p.from = wrong.From; wrong.Kind != "down" {
+			p.Problem += because(wrong.GetReason())
 		}
-	}
-	return false
-}
-
-// overdueCertificates returns the overdue certificates of a service's routes, one for each host.
-func overdueCertificates(s state.Snapshot, service *warrenv1.Service) (overdue []*warrenv1.CertificateState) {
-	if len(service.GetSpec().GetRoutes()) == 0 {
-		return nil
-	}
-	for _, c := range netconfig.CertificateNode(s).GetFacts().GetOverdueCertificates() {
-		if slices.ContainsFunc(service.GetSpec().GetRoutes(), func(r *warrenv1.Route) bool { return r.GetHost() == c.GetHost() && specs.NeedsCertificate(r) }) {
-			overdue = append(overdue, c)
-		}
-	}
-	return overdue
-}
-
-func nodeProblems(s state.Snapshot, node *warrenv1.Node, now time.Time) (found []*warrenv1.Alert, next time.Time) {
-	name, status := cmp.Or(node.GetFacts().GetHostname(), node.GetMeta().GetId()), node.GetStatus()
-	alert := func(kind, remedy, problem string) {
-		found = append(found, &warrenv1.Alert{
-			Key: nodeKey + "/" + node.GetMeta().GetId() + "/" + kind, Object: warrenv1.EventObject_EVENT_OBJECT_NODE,
-			ObjectId: node.GetMeta().GetId(), ObjectName: name, Problem: problem, Remedy: remedy,
-		})
 	}
 	if status.GetState() == warrenv1.NodeState_NODE_STATE_DOWN {
-		if back := status.GetSince().AsTime().Add(restartTime); status.GetStopped() && now.Before(back) {
-			next = back
-		} else {
-			alert("down", "", fmt.Sprintf("node %s is down", name))
+		// Nobody knows whether the other problems of the node are solved.
+		for _, alert := range f.Cluster().GetAlerts().GetAlerts() {
+			if keyOf(alert) == f.about.GetKey() && f.get(alert.GetKey()) == nil && alert.GetAbsentSince() == nil {
+				f.problems = append(f.problems, &problem{Alert: proto.CloneOf(alert)})
+			}
 		}
-	} else if at := renewedUntil(status.GetCertificateExpiresAt(), s.Cluster()); now.Before(at) {
-		next = at
-	} else if !at.IsZero() {
-		alert("certificate", "its log has the reason: `journalctl -u warren-agent`", notRenewed("node", name, status.GetCertificateExpiresAt()))
+	} else if f.reached(renewedUntil(status.GetCertificateExpiresAt(), f.Cluster())) {
+		p := f.add("certificate", "%s", notRenewed("node", name, status.GetCertificateExpiresAt()))
+		p.Remedy = "its log has the reason: `journalctl -u warren-agent`"
+		if node.GetSpec().GetAvailability() == warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN {
+			p.from = time.Time{}
+		}
 	}
-	const percent = 100
-	if total := node.GetFacts().GetDiskBytes(); total > 0 && node.GetFacts().GetDiskFreeBytes()*percent/total < fullDisk {
-		alert("disk", fmt.Sprintf("`warrenctl system df --node %s` shows what uses it, and `warrenctl system prune` removes unused images", name),
-			fmt.Sprintf("less than %d %% of the disk of node %s is free", fullDisk, name))
-	}
-	return found, next
 }
 
-func scheduleProblems(schedule *warrenv1.Schedule) []*warrenv1.Alert {
-	for _, run := range slices.Backward(schedule.GetRuns()) {
-		switch run.GetState() {
-		case warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_FAILED:
-			name := schedule.GetSpec().GetName()
-			return []*warrenv1.Alert{{
-				Key: scheduleKey + "/" + schedule.GetMeta().GetId() + "/failed", Object: warrenv1.EventObject_EVENT_OBJECT_SCHEDULE,
-				ObjectId: schedule.GetMeta().GetId(), ObjectName: name, Problem: fmt.Sprintf("schedule %s has failed%s", name, because(run.GetMessage())),
-				Receivers: schedule.GetSpec().GetJob().GetAlerts(),
-			}}
-		case warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_COMPLETE:
-			return nil
-		}
+func (f *findings) schedule(schedule *warrenv1.Schedule) {
+	name := schedule.GetSpec().GetName()
+	f.describe(warrenv1.EventObject_EVENT_OBJECT_SCHEDULE, schedule.GetMeta().GetId(), name, schedule.GetSpec().GetJob().GetAlerts())
+	if c := f.FailedRun(schedule); c != nil {
+		p := f.add("failed", "schedule %s has failed%s", name, because(c.GetMessage()))
+		p.State, p.Remedy = condition.Failed, c.GetRemedy()
 	}
-	return nil
+}
+
+// isOutage reports whether an object in this state does not work at all.
+func isOutage(state warrenv1.ConditionState) bool {
+	return state == condition.Down || state == condition.Failed
+}
+
+// verb returns "is down", "is degraded" or "has failed".
+func verb(state warrenv1.ConditionState) string {
+	if state == condition.Failed {
+		return "has failed"
+	}
+	return "is " + texts.Enum(state)
 }
 
 // because returns ": TEXT", or nothing if there is no text. The text may come from a program.
 func because(text string) string {
-	oneLine := strings.Join(strings.Fields(texts.Clean(text, false)), " ")
-	return texts.WithPrefix(": ", texts.Shorten(oneLine, maxCause))
+	return texts.WithPrefix(": ", texts.Shorten(oneLine(text), maxCause))
 }
+
+func oneLine(text string) string { return strings.Join(strings.Fields(texts.Clean(text, false)), " ") }

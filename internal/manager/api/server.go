@@ -22,7 +22,6 @@ import (
 	"github.com/cuemby/warren/internal/access"
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/manager/admission"
-	"github.com/cuemby/warren/internal/manager/alerting"
 	"github.com/cuemby/warren/internal/manager/audit"
 	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/dashboard"
@@ -35,6 +34,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/registryapi"
 	"github.com/cuemby/warren/internal/manager/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/requests/alertops"
 	"github.com/cuemby/warren/internal/manager/requests/clusterops"
 	"github.com/cuemby/warren/internal/manager/requests/imageops"
 	"github.com/cuemby/warren/internal/manager/requests/networkops"
@@ -287,7 +287,7 @@ func register(o Options, server *connect.Server, explain *explainService) {
 		Checker: cmp.Or(o.NewerImages, newerimages.NewChecker(imageops.ClusterLogins(o.Store, o.Authority))),
 	})
 	warrenv1connect.RegisterOverviewServiceHandler(server, &overview.Handler{Store: o.Store})
-	warrenv1connect.RegisterAlertServiceHandler(server, &alertService{store: o.Store, sender: &alerting.Sender{Secret: o.Authority.OpenSecret}})
+	warrenv1connect.RegisterAlertServiceHandler(server, &alertops.Handler{Store: o.Store, Write: write, Authority: o.Authority})
 	warrenv1connect.RegisterEventServiceHandler(server, &eventService{log: o.Events})
 	warrenv1connect.RegisterSessionServiceHandler(server, o.Sessions)
 	warrenv1connect.RegisterLogServiceHandler(server, o.Logs)

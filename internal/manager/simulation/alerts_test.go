@@ -14,6 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/cuemby/warren/internal/manager/alerting"
 	"github.com/cuemby/warren/internal/manager/alerts"
 	"github.com/cuemby/warren/internal/manager/loop"
@@ -68,8 +70,7 @@ func opsReceiver() []*warrenv1.AlertReceiver {
 // newAlertWorker returns the worker of one leader, which sends all messages to this URL.
 func newAlertWorker(store *state.Store, proposer loop.Proposer, url string) *alerting.Worker {
 	return alerting.New(alerting.Options{Store: store, Proposer: proposer, Logger: slog.New(slog.DiscardHandler), Sender: &alerting.Sender{
-		Secret:  func(state.Snapshot, string, uint64) ([]byte, error) { return []byte(url), nil },
-		Explain: func(state.Snapshot, *warrenv1.Alert) *warrenv1.ExplainResponse { return nil },
+		Secret: func(state.Snapshot, string, uint64) ([]byte, error) { return []byte(url), nil },
 	}})
 }
 
@@ -261,7 +262,8 @@ func TestNoAlertIsLostDespiteFailingLeaders(t *testing.T) {
 				last[p] = l
 			}
 			for p := range known {
-				if last[p].Status != "solved" {
+				// A problem that ends before its message is sent needs no message.
+				if last[p].Status != "solved" && (last[p].Status != "" || len(known[p]) > 0) {
 					t.Errorf("%s (%s): the last message is %q, not that it is solved", p.key, p.since, last[p].Status)
 				}
 			}
@@ -281,7 +283,7 @@ func setNodeDown(t *testing.T, proposer *statetest.Proposer, store *state.Store,
 	id := fmt.Sprintf("n%d", number)
 	changed := state.New(time.Now())
 	set := func(n *warrenv1.Node) {
-		n.Status.State = warrenv1.NodeState_NODE_STATE_READY
+		n.Status.State, n.Status.Since = warrenv1.NodeState_NODE_STATE_READY, timestamppb.Now()
 		if down {
 			n.Status.State = warrenv1.NodeState_NODE_STATE_DOWN
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/format"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/requests/alertops"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -52,8 +53,12 @@ func (h *Handler) InitCluster(ctx context.Context, req *warrenv1.InitClusterRequ
 	// Check for conflicting routes only if the manager does not belong to a cluster yet. The
 	// machine of a member already has routes to the cluster's own address ranges, and for a member
 	// the call fails below anyway.
-	if h.Store.Snapshot().Cluster() == nil {
+	if s := h.Store.Snapshot(); s.Cluster() == nil {
 		if err := checkRoutes(spec.GetNetwork(), hostRoutes); err != nil {
+			return nil, err
+		}
+		// A new cluster has no secrets, so the transaction stays empty.
+		if err := alertops.Admit(h.Authority, s, state.New(time.Now()), spec.GetAlerts()); err != nil {
 			return nil, err
 		}
 	}
@@ -140,6 +145,9 @@ func (h *Handler) UpdateCluster(ctx context.Context, req *warrenv1.UpdateCluster
 			return err
 		}
 		if err := writeDashboard(ctx, h.Authority, s, t, spec.GetDashboard(), req.GetOidcClientSecret()); err != nil {
+			return err
+		}
+		if err := alertops.Admit(h.Authority, s, t, spec.GetAlerts()); err != nil {
 			return err
 		}
 		if !proto.Equal(cluster.GetSpec(), spec) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/reason"
@@ -16,8 +17,7 @@ import (
 func CheckAlerts(s state.Snapshot, before, spec *warrenv1.ServiceSpec) error {
 	var broken []reason.Problem
 	for i, name := range spec.GetAlerts() {
-		exists := slices.ContainsFunc(s.Cluster().GetSpec().GetAlerts(), func(r *warrenv1.AlertReceiver) bool { return r.GetName() == name })
-		if !exists && !slices.Contains(before.GetAlerts(), name) {
+		if clusterspec.Receiver(s.Cluster().GetSpec(), name) == nil && !slices.Contains(before.GetAlerts(), name) {
 			broken = append(broken, reason.NewProblem("alerts", fmt.Sprintf("there is no receiver %s: create it with `warrenctl alert create %[1]s`, or choose one that `warrenctl alert ls` shows", name),
 				fmt.Sprintf("spec.alerts[%d]", i)))
 		}
