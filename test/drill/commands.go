@@ -41,7 +41,7 @@ func deployRelease(ctx context.Context, d *drill, s step) error {
 
 // restartsDatabase is the intent of a deploy that may replace the task of the database.
 var restartsDatabase = intent{
-	interrupts: db, notice: words(db + `.*(unavailable|pause)`), cause: words("start|stop|updat|health"),
+	interrupts: db, notice: words(db + ".*is unavailable"), cause: words("start|stop|updat|health"),
 }
 
 func deployDatabase(ctx context.Context, d *drill, _ step) error {

@@ -134,7 +134,9 @@ func (h *Handler) UpdateService(ctx context.Context, req *warrenv1.UpdateService
 	if err != nil {
 		return nil, err
 	}
-	return &warrenv1.UpdateServiceResponse{Service: service, Warnings: append(Warnings(after, spec), NewWarnings(after, before, service.GetSpec())...)}, nil
+	warnings := slices.Concat(Warnings(after, spec), NewWarnings(after, before, service.GetSpec()),
+		planning.Interruption(after, service.GetMeta().GetId(), time.Now()))
+	return &warrenv1.UpdateServiceResponse{Service: service, Warnings: warnings}, nil
 }
 
 // plan returns the result that an edit would have now. It writes nothing.
@@ -156,7 +158,8 @@ func (h *Handler) plan(ctx context.Context, to Edit) (*warrenv1.UpdateServiceRes
 	plan.Version = s.Service(edited.GetMeta().GetId()).GetMeta().GetVersion()
 	return &warrenv1.UpdateServiceResponse{
 		Service: supposed.Service(edited.GetMeta().GetId()), Plan: plan,
-		Warnings: append(Warnings(s, edited.GetSpec()), planning.Waits(supposed, edited.GetMeta().GetId())...),
+		Warnings: slices.Concat(Warnings(s, edited.GetSpec()), planning.Waits(supposed, edited.GetMeta().GetId()),
+			planning.Interruption(supposed, edited.GetMeta().GetId(), now)),
 	}, nil
 }
 

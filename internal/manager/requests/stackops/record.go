@@ -122,6 +122,9 @@ func (p *stackPlan) findReplacedTasks() error {
 		spec := service.GetSpec()
 		if c.After = spec; !proto.Equal(before.GetSpec().GetTask(), spec.GetTask()) || !proto.Equal(before.GetSpec().GetPlacement(), spec.GetPlacement()) {
 			c.ReplacesTasks = planning.ReplacesTasks(after, before.GetMeta().GetId(), time.Now())
+			for _, warning := range planning.Interruption(after, before.GetMeta().GetId(), time.Now()) {
+				p.warnings = append(p.warnings, c.GetName()+": "+warning)
+			}
 		}
 		if service.GetRevision() != before.GetRevision() && p.isMigration(c.GetName()) { // its tasks have usually ended
 			c.ReplacesTasks = !slices.Contains(service.GetSucceededRevisions(), service.GetRevision()) && !specs.JobEnded(service)
