@@ -72,6 +72,9 @@ func open(ctx context.Context, r record) (sender, error) {
 // refusedError is the error of send if the receiver will never accept the messages.
 type refusedError struct{ error }
 
+// Unwrap returns the reason.
+func (e refusedError) Unwrap() error { return e.error }
+
 // feed sends the output of one task.
 type feed struct {
 	*Forwarder
@@ -162,7 +165,7 @@ func (f *feed) wait(err error) {
 	if f.losing {
 		problem += "; the oldest output is lost, because the task's log files are full"
 	}
-	f.log().Warn("the output of a task waits on this node", "error", err, "losing", f.losing)
+	f.log().Warn("the output of a task waits on this node", "error", err, answerOf(err), "losing", f.losing)
 	f.lossReported = f.losing
 	f.setProblem(problem)
 }
@@ -292,7 +295,7 @@ func (f *feed) send(ctx context.Context, to sender, messages []message) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.count.Refused++; f.count.Refused == 1 {
-		f.log().Warn("a receiver does not accept a line of output; this and further such lines are left out", "error", err)
+		f.log().Warn("a receiver does not accept a line of output; this and further such lines are left out", "error", err, answerOf(err))
 	}
 	return nil
 }

@@ -19,6 +19,10 @@ import (
 // buffer.
 const ackTimeout = time.Minute
 
+// maxAckElements limits the length of each text, list and map in a confirmation, for which the library
+// would otherwise allocate as much memory as the receiver announces. The id of a chunk has 26 bytes.
+const maxAckElements = 64
+
 // fluentd speaks the forward protocol
 // (https://github.com/fluent/fluentd/wiki/Forward-Protocol-Specification-v1).
 type fluentd struct {
@@ -46,6 +50,9 @@ func openFluentd(ctx context.Context, r record) (sender, error) {
 	f := &fluentd{record: r, conn: conn}
 	if r.Options.Bool("fluentd-request-ack", true) {
 		f.acks = msgp.NewReader(conn)
+		f.acks.SetMaxElements(maxAckElements)
+		f.acks.SetMaxStringLength(maxAckElements)
+		f.acks.SetMaxRecursionDepth(2)
 		afterGrace(ctx, func() { conn.Close() }) // do not wait for a confirmation any more
 	}
 	return f, nil
@@ -81,7 +88,7 @@ func (f *fluentd) send(ctx context.Context, messages []message) error {
 		return fmt.Errorf("the receiver has not confirmed the output for %s: if it never does this, set fluentd-request-ack=false", ackTimeout)
 	}
 	if err != nil {
-		return err
+		return withoutAnswer(err)
 	}
 	if answer["ack"] != id {
 		return errors.New("the receiver has confirmed another chunk")

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 )
 
@@ -72,7 +73,7 @@ func (w *web) send(ctx context.Context, messages []message) error {
 	}
 	response, err := w.client.Do(request)
 	if failed, ok := errors.AsType[*url.Error](err); ok {
-		return fmt.Errorf("send to %s: %w", request.URL.Host, failed.Err) // the URL can contain a token
+		return fmt.Errorf("send to %s: %w", request.URL.Host, withoutAnswer(failed.Err)) // the URL can contain a token
 	}
 	if err != nil {
 		return err
@@ -83,7 +84,10 @@ func (w *web) send(ctx context.Context, messages []message) error {
 	if response.StatusCode/100 == 2 {
 		return nil
 	}
-	err = fmt.Errorf("the receiver answers with %s: %q", response.Status, bytes.TrimSpace(answer))
+	err = answerError{
+		summary: strings.TrimSpace(fmt.Sprintf("the receiver answers with %d %s", response.StatusCode, http.StatusText(response.StatusCode))),
+		answer:  string(bytes.TrimSpace(answer)),
+	}
 	refused := w.refused
 	if refused == nil {
 		refused = refusedByStatus

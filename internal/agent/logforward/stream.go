@@ -79,7 +79,7 @@ func dial(ctx context.Context, to logdriver.Address, secure *tls.Config) (*strea
 		defer cancel()
 		if err := client.HandshakeContext(limited); err != nil {
 			conn.Close()
-			return nil, fmt.Errorf("connect with %s over TLS: %w", to, err)
+			return nil, fmt.Errorf("connect with %s over TLS: %w", to, withoutAnswer(err))
 		}
 		s.Conn = client
 	}
