@@ -36,6 +36,10 @@ type option struct {
 	path bool
 	// secret is set if the value can contain a password or a token. Errors do not quote it.
 	secret bool
+	// receiver is set if the value is an address to which the agent connects. If `usual` is set, the
+	// agent connects to this address when the option is missing.
+	receiver bool
+	usual    string
 }
 
 // common contains the options that all drivers have.
@@ -53,7 +57,7 @@ var common = map[string]option{
 
 var drivers = []driver{
 	{value: warrenv1.LogDriver_LOG_DRIVER_SYSLOG, name: "syslog", options: map[string]option{
-		"syslog-address":         {check: address("udp", "tcp", "tcp+tls", "unix", "unixgram")},
+		"syslog-address":         {check: address("udp", "tcp", "tcp+tls", "unix", "unixgram"), receiver: true, usual: "unix:///dev/log"},
 		"syslog-facility":        {check: func(value string) error { _, err := Facility(value); return err }},
 		"syslog-format":          {check: oneOf("rfc3164", "rfc5424", "rfc5424micro")},
 		"syslog-tls-ca-cert":     file,
@@ -62,7 +66,7 @@ var drivers = []driver{
 		"syslog-tls-skip-verify": {check: checkBool},
 	}},
 	{value: warrenv1.LogDriver_LOG_DRIVER_GELF, name: "gelf", needs: []string{"gelf-address"}, options: map[string]option{
-		"gelf-address":             {check: address("udp", "tcp")},
+		"gelf-address":             {check: address("udp", "tcp"), receiver: true},
 		"gelf-compression-type":    {check: oneOf("gzip", "zlib", "none")},
 		"gelf-compression-level":   {check: number(-1, 9)},
 		"gelf-tcp-max-reconnect":   {check: number(0, 1<<31), implied: true},
@@ -74,7 +78,7 @@ var drivers = []driver{
 		return nil
 	}},
 	{value: warrenv1.LogDriver_LOG_DRIVER_FLUENTD, name: "fluentd", options: map[string]option{
-		"fluentd-address":                  {check: address("tcp", "tls", "unix")},
+		"fluentd-address":                  {check: address("tcp", "tls", "unix"), receiver: true, usual: "tcp://127.0.0.1:24224"},
 		"fluentd-request-ack":              {check: checkBool},
 		"fluentd-sub-second-precision":     {check: checkBool},
 		"fluentd-async":                    {check: checkBool, implied: true},
@@ -87,11 +91,11 @@ var drivers = []driver{
 		"fluentd-read-timeout":             {check: checkDuration, implied: true},
 	}},
 	{value: warrenv1.LogDriver_LOG_DRIVER_LOKI, name: "loki", needs: []string{"loki-url"}, options: map[string]option{
-		"loki-url":                      {check: checkURL, secret: true},
+		"loki-url":                      {check: checkURL, secret: true, receiver: true},
 		"loki-external-labels":          {check: checkLabels},
 		"loki-tenant-id":                {},
 		"loki-timeout":                  {check: checkDuration},
-		"loki-proxy-url":                {check: checkURL, secret: true},
+		"loki-proxy-url":                {check: checkURL, secret: true, receiver: true},
 		"loki-tls-ca-file":              file,
 		"loki-tls-cert-file":            file,
 		"loki-tls-key-file":             file,
@@ -109,7 +113,7 @@ var drivers = []driver{
 		"keep-file":                     {check: checkBool, unused: "the node keeps the output of ended tasks"},
 	}},
 	{value: warrenv1.LogDriver_LOG_DRIVER_SPLUNK, name: "splunk", needs: []string{"splunk-url", "splunk-token"}, options: map[string]option{
-		"splunk-url":                  {check: checkOrigin},
+		"splunk-url":                  {check: checkOrigin, receiver: true},
 		"splunk-token":                {secret: true},
 		"splunk-source":               {},
 		"splunk-sourcetype":           {},
@@ -127,7 +131,7 @@ var drivers = []driver{
 	// Docker has no driver for OpenTelemetry. The options are named after those of the OpenTelemetry
 	// exporters (https://opentelemetry.io/docs/specs/otel/protocol/exporter/).
 	{value: warrenv1.LogDriver_LOG_DRIVER_OTLP, name: "otlp", needs: []string{"otlp-endpoint"}, options: map[string]option{
-		"otlp-endpoint":        {check: checkURL},
+		"otlp-endpoint":        {check: checkURL, receiver: true},
 		"otlp-headers":         {check: checkPairs, secret: true},
 		"otlp-compression":     {check: oneOf("gzip", "none")},
 		"otlp-timeout":         {check: checkDuration},

@@ -31,15 +31,28 @@ func (o Options) Placeholders() []Placeholder {
 	return found
 }
 
+// login matches the start of a URL up to the end of its user name and password.
+var login = regexp.MustCompile(`^[A-Za-z]+://[^/?#]*@`)
+
+// inLogin escapes the characters that would end the host of a URL.
+var inLogin = strings.NewReplacer("/", "%2F", "?", "%3F", "#", "%23")
+
 // Fill returns the options with the values of secrets and configs. The line break at the end of a value
-// is left out, because it does not belong to a token.
+// is left out, because it does not belong to a token. A value in the user name or password of a URL
+// cannot change the URL's host or path.
 func (o Options) Fill(value func(Placeholder) string) Options {
+	fill := func(text string, escape func(string) string) string {
+		return placeholder.ReplaceAllStringFunc(text, func(found string) string {
+			parts := placeholder.FindStringSubmatch(found)
+			return escape(strings.TrimRight(value(Placeholder{parts[1], parts[2]}), "\r\n"))
+		})
+	}
 	filled := Options{}
 	for name, text := range o {
-		filled[name] = placeholder.ReplaceAllStringFunc(text, func(found string) string {
-			parts := placeholder.FindStringSubmatch(found)
-			return strings.TrimRight(value(Placeholder{parts[1], parts[2]}), "\r\n")
-		})
+		// The name in a placeholder can contain the characters that separate the parts of a URL.
+		masked := placeholder.ReplaceAllStringFunc(text, func(found string) string { return strings.Repeat("0", len(found)) })
+		end := len(login.FindString(masked))
+		filled[name] = fill(text[:end], inLogin.Replace) + fill(text[end:], func(value string) string { return value })
 	}
 	return filled
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -45,7 +46,11 @@ func checkChanges(ctx context.Context, before, after state.Snapshot, changes []s
 		return nil
 	}
 	if pki.IsStackUser(who.Role) {
-		if err := StackUserOf(before, who).checkChanges(before, after, changes); err != nil {
+		u := StackUserOf(before, who)
+		if err := u.checkChanges(before, after, changes); err != nil {
+			return err
+		}
+		if err := u.checkLogReceivers(before, after); err != nil {
 			return err
 		}
 	}
@@ -88,10 +93,11 @@ func (o operator) checkChange(then state.Snapshot, change state.Change) error {
 		if err := o.checkBackupSecrets(before.GetSpec(), after.GetSpec()); err != nil {
 			return err
 		}
-		return o.checkAccess("schedule "+after.GetSpec().GetName(), before.GetSpec().GetJob(), after.GetSpec().GetJob())
+		sameLabels := maps.Equal(before.GetSpec().GetLabels(), after.GetSpec().GetLabels())
+		return o.checkAccess("schedule "+after.GetSpec().GetName(), before.GetSpec().GetJob(), after.GetSpec().GetJob(), sameLabels)
 	case *warrenv1.Service:
 		before, _ := change.Before.(*warrenv1.Service)
-		return o.checkAccess("service "+after.GetSpec().GetName(), before.GetSpec(), after.GetSpec())
+		return o.checkAccess("service "+after.GetSpec().GetName(), before.GetSpec(), after.GetSpec(), true)
 	case *warrenv1.Volume:
 		folder := specs.NodeFolder(after.GetSpec().GetOptions())
 		if change.Before == nil && folder != "" && o.reserved && !o.isOffered(after.GetSpec().GetOptions()) {
@@ -178,10 +184,13 @@ func (o operator) checkBackupSecrets(before, after *warrenv1.ScheduleSpec) error
 }
 
 // checkAccess refuses a spec that gives a program access to its node, unless the same program has
-// this access already.
-func (o operator) checkAccess(what string, before, after *warrenv1.ServiceSpec) error {
+// this access already. Its labels must stay, too: they decide which stack's users control it, and how
+// tools such as Traefik and swarm-cronjob expose and start it. `sameLabels` is false if the labels of the
+// schedule that contains the spec change.
+func (o operator) checkAccess(what string, before, after *warrenv1.ServiceSpec, sameLabels bool) error {
+	sameLabels = sameLabels && maps.Equal(before.GetLabels(), after.GetLabels())
 	access := o.reservedAccess(after.GetTask())
-	if len(access) == 0 || proto.Equal(withoutAmounts(before), withoutAmounts(after)) {
+	if len(access) == 0 || sameLabels && proto.Equal(withoutAmounts(before), withoutAmounts(after)) {
 		return nil
 	}
 	if len(o.reservedAccess(before.GetTask())) > 0 {
