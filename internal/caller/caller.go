@@ -15,6 +15,7 @@ import (
 	"os/user"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -27,6 +28,11 @@ import (
 // TaskHeader is the HTTP header in which an agent names the task that has sent a request of Docker's API.
 const TaskHeader = "Warren-Task"
 
+// personPrefix starts the names of people who have signed in. People can often choose their name at
+// the identity provider. The names of users and of local accounts cannot contain a colon, so such a
+// person never has the name, and with it the rights, of one of them.
+const personPrefix = "oidc:"
+
 // SocketGroup is the group that may use the unix sockets, in addition to root. The group need not
 // exist.
 const SocketGroup = "warren"
@@ -35,7 +41,7 @@ const SocketGroup = "warren"
 type Caller struct {
 	Role warrenv1.Role
 	// Name is the id of a member or the name of a user. On the unix socket it is the name of the
-	// account, such as root.
+	// account, such as root. The name of a person who has signed in starts with "oidc:" (see With).
 	Name string
 	// Local is set for callers on the same machine, who use the unix socket.
 	Local bool
@@ -56,8 +62,8 @@ type Caller struct {
 	// directly.
 	Via string
 	// Task is the id of the task that calls through Docker's API on its node, with the rights of the user
-	// who deployed it. Key, Issuer and Expires are then unset.
-	Task string
+	// who deployed it. Key, Issuer and Expires are then unset. TaskService is the name of its service.
+	Task, TaskService string
 	// Refused is the reason why the caller's certificate was refused. A caller with a refused
 	// certificate has the role anonymous.
 	Refused error
@@ -91,8 +97,12 @@ func From(ctx context.Context) Caller {
 	return Caller{Role: warrenv1.Role_ROLE_ANONYMOUS}
 }
 
-// With returns a copy of ctx that contains the caller c, for the function From.
+// With returns a copy of ctx that contains the caller c, for the function From. It adds the prefix
+// to the name of a person who has signed in, also if an older manager has forwarded the call.
 func With(ctx context.Context, c Caller) context.Context {
+	if c.Subject != "" && !strings.HasPrefix(c.Name, personPrefix) {
+		c.Name = personPrefix + c.Name
+	}
 	return context.WithValue(ctx, callerKey{}, c)
 }
 

@@ -39,6 +39,7 @@ type forwarded struct {
 
 	ExpiredNode string `json:",omitempty"`
 	Task        string `json:",omitempty"`
+	TaskService string `json:",omitempty"`
 }
 
 // kinds contains the reasons to refuse a certificate for which the package `access` returns a
@@ -63,7 +64,11 @@ func (r refusal) Unwrap() error { return r.kind }
 // Forward writes the caller c into the headers h of a forwarded call. If the caller itself has sent
 // a header Warren-Caller, Forward replaces it.
 func Forward(h http.Header, c Caller) {
-	p := forwarded{Role: pki.RoleName(c.Role), Name: c.Name, Local: c.Local, Addr: c.Addr, Key: c.Key, Issuer: c.Issuer, Expires: c.Expires, Subject: c.Subject, Group: c.Group, SignIn: c.SignIn, ExpiredNode: c.ExpiredNode, Task: c.Task}
+	p := forwarded{
+		Role: pki.RoleName(c.Role), Name: c.Name, Local: c.Local, Addr: c.Addr,
+		Key: c.Key, Issuer: c.Issuer, Expires: c.Expires, Subject: c.Subject, Group: c.Group, SignIn: c.SignIn,
+		ExpiredNode: c.ExpiredNode, Task: c.Task, TaskService: c.TaskService,
+	}
 	if c.Refused != nil {
 		p.Why = c.Refused.Error()
 		p.Why = p.Why[:min(len(p.Why), maxReason)]
@@ -113,6 +118,7 @@ func forwardedCaller(h http.Header, via string) (Caller, bool) {
 	}
 	return Caller{
 		Role: role, Name: p.Name, Local: p.Local, Addr: p.Addr,
-		Key: p.Key, Issuer: p.Issuer, Expires: p.Expires, Subject: p.Subject, Group: p.Group, SignIn: p.SignIn, Task: p.Task, Via: via,
+		Key: p.Key, Issuer: p.Issuer, Expires: p.Expires, Subject: p.Subject, Group: p.Group, SignIn: p.SignIn,
+		Task: p.Task, TaskService: p.TaskService, Via: via,
 	}, true
 }

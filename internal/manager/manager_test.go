@@ -230,6 +230,9 @@ func TestManagerStopEndsOpenStreams(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stream.Close()
+	if !stream.Receive() {
+		t.Fatalf("the call was not accepted: %v", stream.Err())
+	}
 	if err := r.stop(); err != nil {
 		t.Fatal(err)
 	}

@@ -32,6 +32,9 @@ func Features(task *warrenv1.TaskSpec) []warrenv1.AgentFeature {
 	if task.GetContainer().GetDockerSocket() != warrenv1.DockerSocket_DOCKER_SOCKET_UNSPECIFIED {
 		needed = append(needed, warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET)
 	}
+	if task.GetContainer().GetDockerSocket() == warrenv1.DockerSocket_DOCKER_SOCKET_READ_ALL {
+		needed = append(needed, warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET_READ_ALL)
+	}
 	if HasHooks(task) {
 		needed = append(needed, warrenv1.AgentFeature_AGENT_FEATURE_HOOKS)
 	}
@@ -55,6 +58,8 @@ func FeatureName(f warrenv1.AgentFeature) string {
 		return "log drivers that send the output to another system"
 	case warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET:
 		return "--docker-socket"
+	case warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET_READ_ALL:
+		return "--docker-socket read-all"
 	case warrenv1.AgentFeature_AGENT_FEATURE_HOOKS:
 		return "pre_start, post_start and pre_stop"
 	}

@@ -36,6 +36,7 @@ func (m *machine) Collect(context.Context) *warrenv1.NodeFacts {
 			warrenv1.AgentFeature_AGENT_FEATURE_REPORTS_DELETION, warrenv1.AgentFeature_AGENT_FEATURE_TEMPLATES,
 			warrenv1.AgentFeature_AGENT_FEATURE_LOG_DRIVERS, warrenv1.AgentFeature_AGENT_FEATURE_IMAGES,
 			warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET, warrenv1.AgentFeature_AGENT_FEATURE_HELD_TASKS,
+			warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET_READ_ALL,
 			warrenv1.AgentFeature_AGENT_FEATURE_HOOKS,
 		},
 	}

@@ -152,6 +152,7 @@ func (m *Machine) Collect(ctx context.Context) *warrenv1.NodeFacts {
 			warrenv1.AgentFeature_AGENT_FEATURE_UPGRADES, warrenv1.AgentFeature_AGENT_FEATURE_LOG_DRIVERS,
 			warrenv1.AgentFeature_AGENT_FEATURE_IMAGES, warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET,
 			warrenv1.AgentFeature_AGENT_FEATURE_HELD_TASKS, warrenv1.AgentFeature_AGENT_FEATURE_HOOKS,
+			warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET_READ_ALL,
 		},
 	}
 }

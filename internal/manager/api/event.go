@@ -43,14 +43,14 @@ func (h *eventService) WatchEvents(ctx context.Context, req *warrenv1.WatchEvent
 		return refusal.Unavailable("the cluster has no leader, so there are no new events: try again later, or ask only for past events (no_follow)")
 	}
 	reader := h.log.Reader(since)
-	// Send the headers now. They show the caller that it receives all events from now on.
-	if err := stream.SendHeaders(); err != nil {
-		return err
-	}
+	// The first message shows the caller that the call was accepted, and that it receives all events
+	// from now on. The headers alone do not: those of a refused stream are the same.
+	first := &warrenv1.WatchEventsResponse{}
 	if all := h.log.Since(); !all.IsZero() {
-		if err := stream.Send(&warrenv1.WatchEventsResponse{RememberedSince: timestamppb.New(all)}); err != nil {
-			return err
-		}
+		first.RememberedSince = timestamppb.New(all)
+	}
+	if err := stream.Send(first); err != nil {
+		return err
 	}
 	for {
 		taken, err := reader.Take(maxEventsPerMessage)

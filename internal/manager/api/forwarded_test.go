@@ -40,6 +40,9 @@ func TestAPIStreamReturnsReasonOfCancellation(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stream.Close()
+	if !stream.Receive() {
+		t.Fatalf("the call was not accepted: %v", stream.Err())
+	}
 	(<-cut)(why)
 	if stream.Receive() || connect.CodeOf(stream.Err()) != connect.CodeUnavailable || !rpc.IsRemote(stream.Err()) {
 		t.Errorf("the stream ended with %v", stream.Err())

@@ -129,13 +129,13 @@ func New(o Options) (http.Handler, error) {
 
 	// Every request passes these steps, from top to bottom.
 	entrance := []step{
-		refuseOtherSites,        // A browser with a user's certificate must not act for another site.
-		identify(o.Credentials), // Who calls? The account on the unix socket, or the owner of the certificate.
-		serveRegistry(o),        // A request of the protocol of registries becomes calls that pass the next steps.
-		limitAnonymous,          // Callers without a certificate can only make a few small, short calls.
-		serveProfiles,           // Administrators of this machine can read Go's profiles.
-		serveDocker(o),          // A request of Docker's API becomes calls that pass the next steps.
-		o.Lock.Handler,          // A locked manager accepts only a few calls, such as UnlockManager.
+		refuseOtherSites,         // A browser with a user's certificate must not act for another site.
+		identify(o.Credentials),  // Who calls? The account on the unix socket, or the owner of the certificate.
+		serveRegistry(o),         // A request of the protocol of registries becomes calls that pass the next steps.
+		limitAnonymous,           // Callers without a certificate can only make a few small, short calls.
+		serveProfiles,            // Administrators of this machine can read Go's profiles.
+		serveDocker(o, auditLog), // A request of Docker's API becomes calls that pass the next steps.
+		o.Lock.Handler,           // A locked manager accepts only a few calls, such as UnlockManager.
 	}
 	answers := []step{
 		o.Forwarder.Handler, // The leader answers, unless the call is about this manager.
@@ -213,17 +213,18 @@ func serveProfiles(next http.Handler) http.Handler {
 	})
 }
 
-func serveDocker(o Options) func(http.Handler) http.Handler {
+func serveDocker(o Options, auditLog *audit.Log) func(http.Handler) http.Handler {
 	return func(next http.Handler) http.Handler {
 		if !o.Docker {
 			return refuseTasks(next)
 		}
 		return dockerapi.With(dockerapi.Options{
 			API: next, Version: version.Version, Logger: o.Logger, Roots: func() [][]byte { return o.Store.Snapshot().Authority().GetRoots() },
-			Task: func(agent caller.Caller, task string) (caller.Caller, bool, error) {
+			Task: func(agent caller.Caller, task string) (caller.Caller, warrenv1.DockerSocket, error) {
 				return requests.TaskCaller(o.Store.Snapshot(), agent, task)
 			},
 			Writable: func() error { return dockerWritable(o.Store.Snapshot()) },
+			Refused:  auditLog.DockerRefusal,
 		})
 	}
 }

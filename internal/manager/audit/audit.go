@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -95,6 +96,13 @@ func Refuse(ctx context.Context, err error) {
 // SignIn records that a person has signed in to the dashboard, or why not. ctx contains the person.
 func (l *Log) SignIn(ctx context.Context, began time.Time, err error) {
 	l.recordOutcome(ctx, &entry{procedure: "SignIn", began: began}, err)
+}
+
+// DockerRefusal records a request of Docker's API that was refused before it became a call, for example
+// on a read-only socket. `request` is its method and path. ctx contains the caller.
+func (l *Log) DockerRefusal(ctx context.Context, request string, err error) {
+	e := &entry{procedure: "Docker", began: time.Now(), what: subject{name: request}}
+	l.write(ctx, e, connect.CodePermissionDenied.String(), err.Error())
 }
 
 // begin returns the entry for a call, or nil if the call is not recorded.
@@ -220,7 +228,7 @@ func (l *Log) write(ctx context.Context, e *entry, outcome, failure string) {
 	e.written = true
 	who := caller.From(ctx)
 	var unwritten int
-	if outcome != "ok" && !trusted(who.Role) {
+	if outcome != "ok" && outcome != "started" && (!trusted(who.Role) || who.Task != "") {
 		var room bool
 		if room, unwritten = l.refusals.allow(time.Now()); !room {
 			return
@@ -235,6 +243,8 @@ func (l *Log) write(ctx context.Context, e *entry, outcome, failure string) {
 		line = append(line, slog.Bool("local", true))
 	}
 	line.addText("subject", who.Subject)
+	line.addText("task", who.Task)
+	line.addText("task_service", who.TaskService)
 	line.addText("addr", who.Addr)
 	line.addText("via", who.Via)
 	line.addText("object", e.what.name)
@@ -246,7 +256,10 @@ func (l *Log) write(ctx context.Context, e *entry, outcome, failure string) {
 	line.addLong("command", e.what.command, limit)
 	line.addLong("host", e.reach.host, limit)
 	line.addLong("secrets", e.reach.secrets, limit)
+	line.addLong("docker_socket", e.reach.docker, limit)
+	line.addLong("log_receivers", e.reach.logs, limit)
 	line.addText("image", e.what.image)
+	line.addText("digest", cmp.Or(e.what.digest, e.result.digest))
 	line.addText("user", e.what.user)
 	line.addText("path", e.what.path)
 	line.addText("port", e.what.port)
@@ -283,7 +296,7 @@ func (a *attributes) addLong(key, value string, limit int) {
 }
 
 // trusted reports whether the audit log records every refused call of this role. For all other
-// roles, the log limits the number of recorded refusals, so that their callers cannot fill the log.
+// roles, and for tasks, the log limits the number of recorded refusals, so that they cannot fill the log.
 func trusted(r warrenv1.Role) bool {
 	return pki.IsUser(r) || r == warrenv1.Role_ROLE_MANAGER
 }

@@ -10,7 +10,7 @@ import (
 // fill the disk.
 const maxPerSecond = 20
 
-// refusalLimit counts the refused calls of callers that are neither users nor managers.
+// refusalLimit counts the refused calls of tasks, nodes and unknown callers.
 type refusalLimit struct {
 	mu        sync.Mutex
 	second    time.Time

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/descriptorpb"
 
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -25,11 +26,16 @@ type subject struct {
 	image, user string
 	// path and port say which files and which port of a task the caller uses.
 	path, port string
+	// digest identifies the part of an image that the caller uploads.
+	digest string
 }
 
 // naming lists the fields of a request that can contain the name of the object. The first field
 // that is set is used. "spec.name" means the field `name` of the message in the field `spec`.
-var naming = []string{"ref", "refs", "name", "spec.name", "role", "addr", "advertise_addr", "task", "start.task", "host"}
+var naming = []string{
+	"ref", "refs", "name", "spec.name", "receiver.name", "start.name", "repository", "start.repository",
+	"role", "addr", "advertise_addr", "task", "start.task", "host", "node", "nodes",
+}
 
 // subjectOf returns the subject of a request. It reads only names, roles, bool fields, and the
 // commands, images, users, paths and ports that callers use in tasks, because other fields may
@@ -45,6 +51,10 @@ func subjectOf(m proto.Message) subject {
 			s.command = commandLine(slices.Concat(task.GetContainer().GetCommand(), task.GetContainer().GetArgs()))
 			s.image, s.user = task.GetContainer().GetImage(), task.GetContainer().GetUser()
 		}
+	case *warrenv1.UploadBlobRequest:
+		s.digest = m.GetStart().GetDigest()
+	case *warrenv1.PushManifestRequest:
+		s.name += texts.WithPrefix(":", m.GetTag())
 	case *warrenv1.CopyFromTaskRequest:
 		s.path = m.GetPath()
 	case *warrenv1.CopyToTaskRequest:
@@ -99,7 +109,7 @@ func subjectIn(request protoreflect.Message) subject {
 func read(m protoreflect.Message, path string) string {
 	name, rest, deeper := strings.Cut(path, ".")
 	f := m.Descriptor().Fields().ByName(protoreflect.Name(name))
-	if f == nil || f.IsList() && name != "refs" || f.IsMap() || redacted(f) || !m.Has(f) {
+	if f == nil || f.IsList() && f.Kind() != protoreflect.StringKind || f.IsMap() || redacted(f) || !m.Has(f) {
 		return ""
 	}
 	if f.IsList() {
@@ -132,6 +142,7 @@ func redacted(f protoreflect.FieldDescriptor) bool {
 type result struct {
 	id      string
 	version uint64
+	digest  string // of a pushed image
 }
 
 // identifying lists the fields that identify an object if the response does not contain the object
@@ -141,6 +152,7 @@ var identifying = []string{"id", "name", "manager_id", "cluster_id", "output.sta
 // resultOf returns the id and version of the object in a response.
 func resultOf(m proto.Message) result {
 	response := m.ProtoReflect()
+	digest := read(response, "digest")
 	fields := response.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
@@ -149,7 +161,7 @@ func resultOf(m proto.Message) result {
 		}
 		object, ok := response.Get(f).Message().Interface().(interface{ GetMeta() *warrenv1.Meta })
 		if ok {
-			return result{object.GetMeta().GetId(), object.GetMeta().GetVersion()}
+			return result{object.GetMeta().GetId(), object.GetMeta().GetVersion(), digest}
 		}
 	}
 	for _, name := range identifying {
@@ -157,5 +169,5 @@ func resultOf(m proto.Message) result {
 			return result{id: id}
 		}
 	}
-	return result{}
+	return result{digest: digest}
 }

@@ -410,3 +410,13 @@ func TestDashboardTurnedOff(t *testing.T) {
 		t.Errorf("the client secret still exists: %s, %v", text, err)
 	}
 }
+
+// Tasks have the rights of the user whom their revision names.
+func TestPersonNamedRootIsNotRoot(t *testing.T) {
+	c := newTeam(t, map[string]warrenv1.Role{"ops": operator})
+	c.provider.SetClaims("anna", map[string]any{"preferred_username": "root", "groups": []string{"ops"}})
+	anna := c.browser()
+	c.expect("sign in", c.open(anna, "https://"+host), http.StatusOK)
+	const service = `{"spec":{"name":"tool","replicated":{"replicas":1},"task":{"container":{"image":"app:1"}}}}`
+	c.expect("create", c.call(anna, "/api/warren.v1.ServiceService/CreateService", service, nil), http.StatusOK, `"oidc:root"`)
+}

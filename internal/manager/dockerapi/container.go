@@ -129,6 +129,9 @@ func (h *Handler) containerTask(ctx context.Context, ref string) (*warrenv1.GetT
 	if statusOf(err) == http.StatusNotFound {
 		return nil, problem(http.StatusNotFound, "No such container: %s", ref)
 	}
+	if err == nil && hidesNode(ctx, res.GetEntry().GetTask().GetNodeId()) { // Docker does not know it either
+		return nil, problem(http.StatusNotFound, "No such container: %s %s", ref, onOtherNode)
+	}
 	return res, err
 }
 
@@ -149,6 +152,7 @@ func (h *Handler) inspectContainer(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	w.limited = false // a task sees the containers of its own node completely
 	e := res.GetEntry()
 	t, c := e.GetTask(), w.taskToDocker(res.GetSpec()).ContainerSpec
 	state := containerState(t)

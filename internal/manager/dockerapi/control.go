@@ -12,26 +12,34 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
+	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/lifecycle"
-	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
 // terminals are the clients' terminals that are attached to containers. Each one receives its new sizes
-// through a channel. The values are the ids of the containers' tasks.
+// through a channel.
 type terminals struct {
 	mu  sync.Mutex
-	all map[chan *warrenv1.TerminalSize]string
+	all map[chan *warrenv1.TerminalSize]attachment
 }
 
-func (t *terminals) add(task string) chan *warrenv1.TerminalSize {
+// attachment says which caller is attached to the container of which task.
+type attachment struct{ caller, task string }
+
+func attachmentOf(r *http.Request, task string) attachment {
+	return attachment{caller.From(r.Context()).String(), task}
+}
+
+func (t *terminals) add(a attachment) chan *warrenv1.TerminalSize {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.all == nil {
-		t.all = map[chan *warrenv1.TerminalSize]string{}
+		t.all = map[chan *warrenv1.TerminalSize]attachment{}
 	}
 	sizes := make(chan *warrenv1.TerminalSize, 8)
-	t.all[sizes] = task
+	t.all[sizes] = a
 	return sizes
 }
 
@@ -41,13 +49,13 @@ func (t *terminals) remove(sizes chan *warrenv1.TerminalSize) {
 	delete(t.all, sizes)
 }
 
-// resize sends a new size to the terminals that are attached to a task. If there is none, it does
-// nothing.
-func (t *terminals) resize(task string, size *warrenv1.TerminalSize) {
+// resize sends a new size to the terminals that one caller has attached to a task. If there is none, it
+// does nothing. So only callers whom Warren's API has allowed to attach can resize a terminal.
+func (t *terminals) resize(a attachment, size *warrenv1.TerminalSize) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for sizes, attached := range t.all {
-		if attached != task {
+		if attached != a {
 			continue
 		}
 		select {
@@ -58,6 +66,9 @@ func (t *terminals) resize(task string, size *warrenv1.TerminalSize) {
 }
 
 func (h *Handler) resizeContainer(r *http.Request) (any, error) {
+	if err := h.needs(r, warrenv1connect.ExecServiceAttachTaskProcedure); err != nil {
+		return nil, err
+	}
 	res, err := h.containerTask(r.Context(), r.PathValue("id"))
 	if err != nil {
 		return nil, err
@@ -66,7 +77,7 @@ func (h *Handler) resizeContainer(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	h.terminals.resize(res.GetEntry().GetTask().GetMeta().GetId(), size)
+	h.terminals.resize(attachmentOf(r, res.GetEntry().GetTask().GetMeta().GetId()), size)
 	return nil, nil
 }
 
@@ -99,7 +110,7 @@ func (h *Handler) attachContainer(w http.ResponseWriter, r *http.Request) {
 		fail(w, err)
 		return
 	}
-	sizes := h.terminals.add(task) // the client sends the size as soon as it has the answer
+	sizes := h.terminals.add(attachmentOf(r, task)) // the client sends the size as soon as it has the answer
 	defer h.terminals.remove(sizes)
 	conn, buffered, err := hijack(w, r, spec.GetTty())
 	if err != nil {
@@ -143,6 +154,9 @@ func (h *Handler) signal(wait bool) answer {
 // removeContainer answers for programs that remove the containers of a service which they have deleted.
 // Warren removes them itself.
 func (h *Handler) removeContainer(r *http.Request) (any, error) {
+	if err := h.needs(r, warrenv1connect.ServiceServiceDeleteServiceProcedure); err != nil {
+		return nil, err
+	}
 	res, err := h.containerTask(r.Context(), r.PathValue("id"))
 	if err != nil {
 		return nil, err
@@ -170,11 +184,16 @@ func (h *Handler) waitForContainer(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer stream.Close()
+	messages, err := accepted(stream)
+	if err != nil {
+		fail(w, err)
+		return
+	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusOK)
 	_ = http.NewResponseController(w).Flush() // the client knows now that it has not missed the end
 	answer := container.WaitResponse{}
-	for _, err := range rpc.Messages(stream) {
+	for _, err := range messages {
 		if err == nil {
 			res, err = h.calls.tasks.GetTask(ctx, &warrenv1.GetTaskRequest{Ref: id})
 		}
@@ -212,7 +231,7 @@ func (o *limitedOutput) Write(data []byte) (int, error) {
 // program comes from the container's image and can do anything, so a caller who may only read cannot run it.
 func (h *Handler) listProcesses(r *http.Request) (any, error) {
 	if r.Context().Value(readOnlyKey{}) != nil {
-		return nil, problem(http.StatusForbidden, "this socket is read-only, and this request runs the program ps in the container")
+		return nil, h.refuse(r, "this socket is read-only, and this request runs the program ps in the container")
 	}
 	res, err := h.containerTask(r.Context(), r.PathValue("id"))
 	if err != nil {

@@ -8,7 +8,6 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -62,15 +61,23 @@ func (h *Handler) streamEvents(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer stream.Close()
+	messages, err := accepted(stream)
+	if err != nil {
+		fail(w, err)
+		return
+	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusOK)
 	_ = http.NewResponseController(w).Flush()
 	encoder := json.NewEncoder(w)
-	for message, err := range rpc.Messages(stream) {
+	for message, err := range messages {
 		if err != nil {
 			return
 		}
 		for _, e := range message.GetEvents() {
+			if e.GetObject() == warrenv1.EventObject_EVENT_OBJECT_TASK && hidesNode(r.Context(), e.GetNodeId()) {
+				continue
+			}
 			if event, ok := toEvent(e); ok && f.event(&event) {
 				if encoder.Encode(event) != nil {
 					return
@@ -127,7 +134,7 @@ func toEvent(e *warrenv1.Event) (events.Message, bool) {
 // event reports whether an event meets the conditions. Those about an object apply to events of its
 // type.
 func (f filters) event(e *events.Message) bool {
-	if !f.has("event", string(e.Action)) || !f.has("scope", e.Scope) || !f.labels("label", e.Actor.Attributes) {
+	if !f.has("type", string(e.Type)) || !f.has("event", string(e.Action)) || !f.has("scope", e.Scope) || !f.labels("label", e.Actor.Attributes) {
 		return false
 	}
 	for _, kind := range eventTypes {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/cuemby/warren/internal/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
 // execLife is how long a program that a client has created, but not started, is remembered, and how
@@ -98,6 +99,9 @@ func (e *execs) get(r *http.Request) (*execution, error) {
 func (h *Handler) createExec(r *http.Request) (any, error) {
 	var given container.ExecCreateRequest
 	if err := readJSON(r, &given); err != nil {
+		return nil, err
+	}
+	if err := h.needs(r, warrenv1connect.ExecServiceExecTaskProcedure); err != nil {
 		return nil, err
 	}
 	if len(given.Cmd) == 0 {

@@ -17,6 +17,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/docker/go-units"
 
+	"github.com/cuemby/warren/internal/access"
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/inprocess"
 	"github.com/cuemby/warren/internal/pki"
@@ -49,9 +50,11 @@ const (
 type Options struct {
 	// API answers the calls of Warren's API. It finds the caller in the request's context.
 	API http.Handler
-	// Task returns the caller as whom a task calls, whose request an agent has passed on, and whether the
-	// task may only read.
-	Task func(agent caller.Caller, task string) (who caller.Caller, readOnly bool, err error)
+	// Task returns the caller as whom a task calls, whose request an agent has passed on, and the
+	// task's access: read, read-all or write.
+	Task func(agent caller.Caller, task string) (who caller.Caller, access warrenv1.DockerSocket, err error)
+	// Refused writes a request to the audit log that this package has refused without a call of API.
+	Refused func(ctx context.Context, request string, err error)
 	// Roots returns the certificates of the CAs that all nodes trust, in DER. The first CA issues
 	// certificates.
 	Roots func() [][]byte
@@ -67,6 +70,8 @@ type Handler struct {
 	calls     api
 	roots     func() [][]byte
 	writable  func() error
+	refused   func(ctx context.Context, request string, err error)
+	rules     access.Rules
 	version   string
 	logger    *slog.Logger
 	mux       *http.ServeMux
@@ -96,6 +101,7 @@ func New(o Options) *Handler {
 	c := rpc.NewClient(&http.Client{Transport: inprocess.Transport{Handler: o.API, Logger: o.Logger}}, "http://manager", rpc.Uncompressed)
 	h := &Handler{
 		roots: o.Roots, writable: o.Writable, version: o.Version, logger: o.Logger, mux: http.NewServeMux(),
+		refused: o.Refused, rules: access.NewRules(),
 		calls: api{
 			cluster: warrenv1connect.NewClusterServiceClient(c), services: warrenv1connect.NewServiceServiceClient(c),
 			tasks: warrenv1connect.NewTaskServiceClient(c), nodes: warrenv1connect.NewNodeServiceClient(c),
@@ -120,14 +126,24 @@ func With(o Options) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		agent := caller.From(r.Context())
 		if task := r.Header.Get(caller.TaskHeader); task != "" && agent.Role == warrenv1.Role_ROLE_AGENT {
-			who, readOnly, err := o.Task(agent, task)
+			who, socket, err := o.Task(agent, task)
 			if err != nil {
+				if !onlyReads(r) {
+					agent.Task = task
+					o.Refused(caller.With(r.Context(), agent), r.Method+" "+r.URL.Path, err)
+				}
+				if statusOf(err) == http.StatusInternalServerError { // the error has no code
+					err = problem(http.StatusForbidden, "%s", err)
+				}
 				fail(w, err)
 				return
 			}
 			ctx := context.WithValue(caller.With(r.Context(), who), nodeKey{}, agent.Name)
-			if readOnly {
+			if socket != warrenv1.DockerSocket_DOCKER_SOCKET_WRITE {
 				ctx = context.WithValue(ctx, readOnlyKey{}, true)
+			}
+			if socket == warrenv1.DockerSocket_DOCKER_SOCKET_READ {
+				ctx = context.WithValue(ctx, limitedKey{}, true)
 			}
 			h.ServeHTTP(w, r.WithContext(ctx))
 			return
@@ -182,7 +198,7 @@ func withPath(r *http.Request, path string) *http.Request {
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	header := w.Header()
-	who, reads := caller.From(r.Context()), r.Method == http.MethodGet || r.Method == http.MethodHead
+	who, reads := caller.From(r.Context()), onlyReads(r)
 	if who.Role != warrenv1.Role_ROLE_ANONYMOUS {
 		header.Set("Server", fmt.Sprintf("Warren/%s (%s)", h.version, runtime.GOOS))
 	}
@@ -195,7 +211,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if r.Context().Value(readOnlyKey{}) != nil {
 		if !reads {
-			fail(w, problem(http.StatusForbidden, "this socket is read-only"))
+			fail(w, h.refuse(r, "this socket is read-only"))
 			return
 		}
 		if !pki.IsStackUser(who.Role) {

@@ -1,6 +1,7 @@
 package dockerapi
 
 import (
+	"context"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -12,7 +13,10 @@ import (
 )
 
 func TestSizeOfRequestsIsLimited(t *testing.T) {
-	h := New(Options{API: http.NotFoundHandler(), Writable: func() error { return nil }, Logger: slog.New(slog.DiscardHandler)})
+	h := New(Options{
+		API: http.NotFoundHandler(), Writable: func() error { return nil },
+		Refused: func(context.Context, string, error) {}, Logger: slog.New(slog.DiscardHandler),
+	})
 	for _, c := range []struct {
 		role  warrenv1.Role
 		bytes int

@@ -11,7 +11,6 @@ import (
 	"github.com/moby/moby/api/types"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -39,6 +38,9 @@ func (h *Handler) containerLogs(w http.ResponseWriter, r *http.Request) {
 
 func (h *Handler) logsOf(w http.ResponseWriter, r *http.Request, task string) {
 	res, err := h.calls.tasks.GetTask(r.Context(), &warrenv1.GetTaskRequest{Ref: task})
+	if err == nil && hidesNode(r.Context(), res.GetEntry().GetTask().GetNodeId()) {
+		err = h.refuse(r, "task "+task+" "+onOtherNode)
+	}
 	if err != nil {
 		fail(w, err)
 		return
@@ -70,32 +72,22 @@ func (h *Handler) streamLogs(w http.ResponseWriter, r *http.Request, request *wa
 		return
 	}
 	defer stream.Close()
-	begun := false
-	begin := func() {
-		if begun {
-			return
-		}
-		begun = true
-		kind := types.MediaTypeRawStream
-		if !terminal && minorOf(r.Context()) >= 42 {
-			kind = types.MediaTypeMultiplexedStream
-		}
-		w.Header().Set("Content-Type", kind)
-		w.WriteHeader(http.StatusOK)
-		_ = http.NewResponseController(w).Flush()
+	messages, err := accepted(stream)
+	if err != nil {
+		fail(w, err)
+		return
 	}
-	if selection.GetFollow() { // the first line may take long
-		begin()
+	kind := types.MediaTypeRawStream
+	if !terminal && minorOf(r.Context()) >= 42 {
+		kind = types.MediaTypeMultiplexedStream
 	}
+	w.Header().Set("Content-Type", kind)
+	w.WriteHeader(http.StatusOK)
 	tasks := map[string]string{}
-	for message, err := range rpc.Messages(stream) {
+	for message, err := range messages {
 		if err != nil {
-			if !begun {
-				fail(w, err)
-			}
 			return
 		}
-		begin()
 		var out []byte
 		for _, line := range message.GetLines() {
 			details, found := h.detailsOf(r, line, tasks)
@@ -108,7 +100,6 @@ func (h *Handler) streamLogs(w http.ResponseWriter, r *http.Request, request *wa
 		}
 		_ = http.NewResponseController(w).Flush()
 	}
-	begin()
 }
 
 func logSelection(r *http.Request) (*warrenv1.LogSelection, error) {
@@ -147,22 +138,27 @@ func unixTime(text string) (time.Time, error) {
 
 // detailsOf returns the text by which `docker service logs` learns which task has written a line. The
 // result is false if this task was removed: nodes keep its output, but `docker` would fail because it does
-// not find the task. The map `tasks` remembers the texts.
+// not find the task. It is also false if the task is on a node that is hidden from the caller. The map
+// `tasks` remembers the texts.
 func (h *Handler) detailsOf(r *http.Request, line *warrenv1.LogLine, tasks map[string]string) (details string, found bool) {
-	if !flag(r, "details") {
+	wanted := flag(r, "details")
+	if !wanted && !isLimited(r.Context()) {
 		return "", true
 	}
 	details, known := tasks[line.GetTaskId()]
 	if !known {
-		if res, err := h.calls.tasks.GetTask(r.Context(), &warrenv1.GetTaskRequest{Ref: line.GetTaskId()}); err == nil {
+		res, err := h.calls.tasks.GetTask(r.Context(), &warrenv1.GetTaskRequest{Ref: line.GetTaskId()})
+		if t := res.GetEntry().GetTask(); err == nil && !hidesNode(r.Context(), t.GetNodeId()) {
 			values := url.Values{}
-			t := res.GetEntry().GetTask()
 			values.Set("com.docker.swarm.node.id", t.GetNodeId())
 			values.Set("com.docker.swarm.service.id", t.GetServiceId())
 			values.Set("com.docker.swarm.task.id", line.GetTaskId())
 			details = strings.ReplaceAll(values.Encode(), "&", ",") + " "
 		}
 		tasks[line.GetTaskId()] = details
+	}
+	if !wanted {
+		return "", details != ""
 	}
 	return details, details != ""
 }

@@ -39,3 +39,17 @@ func TestLogDetailsLeaveOutRemovedTasks(t *testing.T) {
 		}
 	}
 }
+
+func TestReadSocketHasOnlyLogsOfOwnNode(t *testing.T) {
+	h := &Handler{calls: api{tasks: keptTask{}}}
+	for _, c := range []struct {
+		node, task string
+		found      bool
+	}{{"n", "kept", true}, {"other", "kept", false}, {"n", "removed", false}} {
+		ctx := context.WithValue(context.WithValue(t.Context(), limitedKey{}, true), nodeKey{}, c.node)
+		r := httptest.NewRequestWithContext(ctx, http.MethodGet, "/services/web/logs", http.NoBody)
+		if details, found := h.detailsOf(r, &warrenv1.LogLine{TaskId: c.task}, map[string]string{}); details != "" || found != c.found {
+			t.Errorf("%+v: got %q, %v", c, details, found)
+		}
+	}
+}

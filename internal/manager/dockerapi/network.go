@@ -246,7 +246,7 @@ func (n *names) networkName(ref string) (string, error) {
 // readNames reads the names and ids of all objects that specs refer to. Users who may only use some
 // stacks cannot list networks: they see the names instead of the ids.
 func (h *Handler) readNames(ctx context.Context) (*names, error) {
-	n := &names{}
+	n := &names{limited: isLimited(ctx)}
 	networks, err := rpc.All(ctx, h.calls.networks.ListNetworks, func(token string) *warrenv1.ListNetworksRequest {
 		return &warrenv1.ListNetworksRequest{PageToken: token}
 	}, (*warrenv1.ListNetworksResponse).GetNetworks)

@@ -89,9 +89,9 @@ func (k valueKind) list(h *Handler) answer {
 	}
 }
 
-// read returns the data of a config, and nothing for a secret.
+// read returns the data of a config, and nothing for a secret, or for a task that may not see it.
 func (k valueKind) read(ctx context.Context, h *Handler, name string) ([]byte, error) {
-	if k == secretKind {
+	if k == secretKind || isLimited(ctx) {
 		return nil, nil
 	}
 	res, err := h.calls.secrets.ReadConfig(ctx, &warrenv1.ReadConfigRequest{Name: name})

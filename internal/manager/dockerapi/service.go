@@ -88,6 +88,9 @@ func status(e *warrenv1.ServiceEntry) *swarm.ServiceStatus {
 // service converts a service without its previous spec.
 func (n *names) service(s *warrenv1.Service) swarm.Service {
 	to := swarm.Service{ID: s.GetMeta().GetId(), Meta: meta(s.GetMeta()), Spec: n.toDocker(s.GetSpec()), UpdateStatus: updateStatus(s)}
+	if n.limited && to.UpdateStatus != nil { // the message can quote the output of a failed task
+		to.UpdateStatus.Message = string(to.UpdateStatus.State)
+	}
 	to.Endpoint.Spec = *to.Spec.EndpointSpec
 	for _, p := range s.GetEndpoint().GetPorts() {
 		to.Endpoint.Ports = append(to.Endpoint.Ports, swarm.PortConfig{

@@ -25,6 +25,8 @@ type names struct {
 	configs  []named[*warrenv1.Secret]
 	// networksHidden is set if the caller may not list networks.
 	networksHidden bool
+	// limited is set if the caller may not see the values in specs: see isLimited.
+	limited bool
 }
 
 // idOf returns the id of the object with a name, or the name if there is no such object.
@@ -136,6 +138,9 @@ func (n *names) taskToDocker(t *warrenv1.TaskSpec) swarm.TaskSpec {
 		to.Networks = []swarm.NetworkAttachmentConfig{{Target: objectID("network", network.NetworkNone, nil)}}
 	}
 	to.LogDriver = logToDocker(t.GetLog())
+	if n.limited {
+		hideValues(&to)
+	}
 	return to
 }
 

@@ -8,7 +8,6 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
-	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -28,13 +27,18 @@ func (h *Handler) streamStats(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer stream.Close()
+	messages, err := accepted(stream)
+	if err != nil {
+		fail(w, err)
+		return
+	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusOK)
 	_ = http.NewResponseController(w).Flush()
 	encoder := json.NewEncoder(w)
 	once := r.URL.Query().Has("stream") && !flag(r, "stream")
 	sample := container.StatsResponse{ID: containerID(task.GetMeta().GetId()), Name: "/" + taskName(res.GetEntry()), OSType: "linux"}
-	for message, err := range rpc.Messages(stream) {
+	for message, err := range messages {
 		if err != nil || message.GetGone() {
 			return
 		}

@@ -175,7 +175,7 @@ func (h *Handler) listTasks(r *http.Request) (any, error) {
 	})
 	tasks := make([]swarm.Task, len(entries)) // of the right size, because tasks are large and programs poll this list
 	for i, e := range entries {
-		tasks[i] = w.task(e)
+		tasks[i] = hideMessages(r.Context(), w.task(e))
 	}
 	return tasks, nil
 }
@@ -225,7 +225,7 @@ func (h *Handler) inspectTask(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	to := w.task(res.GetEntry())
+	to := hideMessages(r.Context(), w.task(res.GetEntry()))
 	template := w.taskToDocker(res.GetSpec())
 	template.Networks, template.Placement = to.Spec.Networks, to.Spec.Placement
 	to.Spec = template

@@ -1,6 +1,7 @@
 package dockerapi
 
 import (
+	"context"
 	"net/http"
 	"time"
 
@@ -10,11 +11,14 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-func toVolume(e *warrenv1.VolumeEntry) volume.Volume {
+func toVolume(ctx context.Context, e *warrenv1.VolumeEntry) volume.Volume {
 	spec := e.GetVolume().GetSpec()
 	to := volume.Volume{
 		Name: spec.GetName(), Driver: "local", Scope: "local", Labels: orEmpty(spec.GetLabels()), Options: orEmpty(spec.GetOptions()),
 		CreatedAt: e.GetVolume().GetMeta().GetCreatedAt().AsTime().Format(time.RFC3339),
+	}
+	if isLimited(ctx) { // the options of a file server can contain its password
+		to.Options = withoutValues(to.Options)
 	}
 	if len(e.GetCopies()) > 0 {
 		to.Status = map[string]any{}
@@ -42,7 +46,7 @@ func (h *Handler) listVolumes(r *http.Request) (any, error) {
 		if len(e.GetServices()) == 0 {
 			unused = "true"
 		}
-		if v := toVolume(e); f.contains("name", v.Name) && f.labels("label", v.Labels) && f.has("driver", v.Driver) && f.has("dangling", unused, map[string]string{"true": "1", "false": "0"}[unused]) {
+		if v := toVolume(r.Context(), e); f.contains("name", v.Name) && f.labels("label", v.Labels) && f.has("driver", v.Driver) && f.has("dangling", unused, map[string]string{"true": "1", "false": "0"}[unused]) {
 			answer.Volumes = append(answer.Volumes, v)
 		}
 	}
@@ -51,7 +55,7 @@ func (h *Handler) listVolumes(r *http.Request) (any, error) {
 
 func (h *Handler) inspectVolume(r *http.Request) (any, error) {
 	res, err := h.calls.volumes.GetVolume(r.Context(), &warrenv1.GetVolumeRequest{Name: r.PathValue("name")})
-	return toVolume(res.GetEntry()), err
+	return toVolume(r.Context(), res.GetEntry()), err
 }
 
 func (h *Handler) createVolume(r *http.Request) (any, error) {
@@ -65,7 +69,7 @@ func (h *Handler) createVolume(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return created{toVolume(&warrenv1.VolumeEntry{Volume: res.GetVolume()})}, nil
+	return created{toVolume(r.Context(), &warrenv1.VolumeEntry{Volume: res.GetVolume()})}, nil
 }
 
 func (h *Handler) deleteVolume(r *http.Request) (any, error) {

@@ -110,6 +110,11 @@ func (s *Service) stream(ctx context.Context, req *warrenv1.StreamLogsRequest, s
 	if _, err := logfilter.New(selection); err != nil {
 		return connect.Errorf(connect.CodeInvalidArgument, "selection.grep: %v", err)
 	}
+	if selection.GetFollow() { // the first line may take long: show the caller that the call was accepted
+		if err := send(&warrenv1.StreamLogsResponse{}); err != nil {
+			return err
+		}
+	}
 	return newReader(s.store, s.open, s.refs.Kept, of, selection, send).run(ctx, snapshot, tasks, feed)
 }
 

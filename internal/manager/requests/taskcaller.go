@@ -19,25 +19,26 @@ const root = "root"
 
 // TaskCaller returns the caller as whom a task calls the managers through Docker's API: the user who
 // deployed the current revision of its service. `agent` is the agent that passes the task's request on.
-func TaskCaller(s state.Snapshot, agent caller.Caller, id string) (who caller.Caller, readOnly bool, err error) {
+// `access` is what the task may do with these rights: read, read-all or write.
+func TaskCaller(s state.Snapshot, agent caller.Caller, id string) (who caller.Caller, access warrenv1.DockerSocket, err error) {
 	if authority.IsRemoved(s.Authority(), agent.Name) {
-		return who, false, authority.RefuseNode(s, agent.Name)
+		return who, access, authority.RefuseNode(s, agent.Name)
 	}
 	task := s.Task(id)
 	if task == nil || task.GetNodeId() != agent.Name {
-		return who, false, refusal.Errorf(refusal.Forbidden, "node %s has no task %s", agent.Name, id)
+		return who, access, refusal.Errorf(refusal.Forbidden, "node %s has no task %s", agent.Name, id)
 	}
 	revision := s.Revision(task.GetServiceId(), task.GetRevision())
-	access := specs.DockerAccess(revision.GetTask().GetContainer(), false)
+	access = specs.DockerAccess(revision.GetTask().GetContainer(), false)
 	if access == warrenv1.DockerSocket_DOCKER_SOCKET_UNSPECIFIED {
-		return who, false, refusal.Errorf(refusal.Forbidden, "service %s may not use Docker's API: change that with `warrenctl service update %[1]s --docker-socket read`", task.GetServiceName())
+		return who, access, refusal.Errorf(refusal.Forbidden, "service %s may not use Docker's API: change that with `warrenctl service update %[1]s --docker-socket read`", task.GetServiceName())
 	}
 	name := AuthorOf(revision)
 	role := taskRole(s, name)
 	if role == warrenv1.Role_ROLE_UNSPECIFIED {
-		return who, false, refusal.Errorf(refusal.Forbidden, "service %s has the rights of %s, who is no user of the cluster: update the service as a user, or as root on a manager", task.GetServiceName(), name)
+		return who, access, refusal.Errorf(refusal.Forbidden, "service %s has the rights of %s, who is no user of the cluster: update the service as a user, or as root on a manager", task.GetServiceName(), name)
 	}
-	return caller.Caller{Role: role, Name: name, Addr: agent.Addr, Task: id}, access == warrenv1.DockerSocket_DOCKER_SOCKET_READ, nil
+	return caller.Caller{Role: role, Name: name, Addr: agent.Addr, Task: id, TaskService: task.GetServiceName()}, access, nil
 }
 
 // AuthorOf returns the user whose rights the tasks of a revision, or the jobs of a schedule, have.
@@ -76,8 +77,19 @@ func sameProgram(a, b *warrenv1.ServiceSpec, anyValue bool) bool {
 	return proto.Equal(a, b)
 }
 
+// CheckUserName refuses the name root for users who are not admins. Tasks that root has deployed on a
+// manager's machine have an operator's rights, and the tasks of such a user would get these rights when
+// the user is removed.
+func CheckUserName(name string, role warrenv1.Role) error {
+	if name == root && role != warrenv1.Role_ROLE_ADMIN {
+		return refusal.InvalidField("name", "root also stands for the account root on the managers, so only an admin can have this name: choose another one")
+	}
+	return nil
+}
+
 // taskRole returns the role of tasks that a user has deployed, or the unspecified role if there is no such
-// user.
+// user. People who have signed in are no users, whatever their name at the identity provider: see
+// caller.With.
 func taskRole(s state.Snapshot, name string) warrenv1.Role {
 	role := s.User(name).GetRole()
 	if role == warrenv1.Role_ROLE_ADMIN || role == warrenv1.Role_ROLE_UNSPECIFIED && name == root {

@@ -59,15 +59,15 @@ func TestTaskCallsAsUserWhoDeployedIt(t *testing.T) {
 			if c.on != "" {
 				agent.Name = c.on
 			}
-			who, readOnly, err := TaskCaller(s.Snapshot(), agent, "t1")
+			who, access, err := TaskCaller(s.Snapshot(), agent, "t1")
 			if c.refused != "" {
 				if err == nil || !strings.Contains(err.Error(), c.refused) {
 					t.Errorf("got %v, want %s", err, c.refused)
 				}
 				return
 			}
-			if err != nil || who.Role != c.role || who.Name != c.by || readOnly != c.readOnly {
-				t.Fatalf("got %+v, %v, %v", who, readOnly, err)
+			if err != nil || who.Role != c.role || who.Name != c.by || (access == read) != c.readOnly || who.TaskService != "web" {
+				t.Fatalf("got %+v, %v, %v", who, access, err)
 			}
 			if err := RefuseRemoved(s.Snapshot(), who); err != nil {
 				t.Errorf("refused at once: %v", err)

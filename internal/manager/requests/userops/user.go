@@ -42,6 +42,9 @@ func (h *Handler) CreateUser(ctx context.Context, req *warrenv1.CreateUserReques
 	if pki.IsStackUser(role) != (len(req.GetStacks()) > 0) {
 		return nil, refusal.InvalidField("stacks", "are needed for the roles of stacks, and only possible with them")
 	}
+	if err := requests.CheckUserName(name, role); err != nil {
+		return nil, err
+	}
 	if asked := req.GetLife(); asked != nil {
 		life = asked.AsDuration()
 	}

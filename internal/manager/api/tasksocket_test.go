@@ -1,0 +1,271 @@
+package api_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/cuemby/warren/internal/caller"
+	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/rpc"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
+)
+
+// fromTool makes a request of Docker's API as the task `tool1` on node n1 does through its socket.
+func (s *served) fromTool(method, path string) (status int, body string) {
+	s.t.Helper()
+	before := s.caller
+	s.caller = caller.Caller{Role: warrenv1.Role_ROLE_AGENT, Name: "n1"}
+	defer func() { s.caller = before }()
+	r, err := http.NewRequestWithContext(s.t.Context(), method, s.url+"/v1.45"+path, http.NoBody)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	r.Header.Set(caller.TaskHeader, "tool1")
+	response, err := s.http.Client().Do(r)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return response.StatusCode, string(text)
+}
+
+// startTool creates the service `tool` as the current caller, and its task `tool1` on node n1.
+func (s *served) startTool(socket warrenv1.DockerSocket) {
+	s.t.Helper()
+	s.created("tool", func(spec *warrenv1.ServiceSpec) { spec.Task.Container.DockerSocket = socket })
+	id := s.store.Snapshot().ServiceByName("tool").GetMeta().GetId()
+	statetest.Put(s.t, s.store, statetest.Task("tool1", id, 1, "n1"))
+}
+
+// serveBank returns a cluster in which each value that a task with `read` must not see contains "hunter".
+// The task near1 runs on node n1, and far2 on node n2.
+func serveBank(t *testing.T) *served {
+	share := map[string]string{"type": "cifs", "device": "//files/bank", "o": "password=hunter-volume"}
+	bank := statetest.Replicated("bank", 2, func(s *warrenv1.Service) {
+		s.Spec.Labels = map[string]string{"traefik.enable": "true"}
+		s.Spec.Task.Container.Env = []string{"PASSWORD=hunter-old"}
+		s.Spec.Task.Container.Mounts = []*warrenv1.Mount{
+			{Type: warrenv1.MountType_MOUNT_TYPE_VOLUME, Source: "share", Target: "/share", Volume: &warrenv1.VolumeMount{Options: share}},
+		}
+		s.Spec.Task.Log = &warrenv1.LogOptions{Driver: warrenv1.LogDriver_LOG_DRIVER_SPLUNK, Options: map[string]string{"splunk-token": "hunter-log"}}
+	})
+	first := statetest.Revision(proto.CloneOf(bank))
+	bank.Spec.Task.Container.Env, bank.Revision, bank.PreviousRevision = []string{"PASSWORD=hunter-env"}, 2, 1
+	bank.Rollout = &warrenv1.Rollout{From: 1, To: 2, State: warrenv1.RolloutState_ROLLOUT_STATE_PAUSED, Message: "unhealthy: hunter-rollout"}
+	s := serveSecrets(t, statetest.Node("n1"), statetest.Node("n2"), bank, first, statetest.Revision(bank),
+		&warrenv1.Volume{Meta: &warrenv1.Meta{Id: "v1"}, Spec: &warrenv1.VolumeSpec{Name: "share", Options: share}},
+		statetest.Task("near1", "bank", 1, "n1", statetest.Of(2)),
+		statetest.Task("far2", "bank", 2, "n2", statetest.In(warrenv1.TaskState_TASK_STATE_FAILED), func(t *warrenv1.Task) {
+			t.Status.Message, t.Status.Error = "unhealthy: hunter-message", "pre_start failed: hunter-error"
+		}))
+	s.createdSecret(aConfig, "settings", "hunter")
+	return s
+}
+
+func TestReachOfTaskSockets(t *testing.T) {
+	const config = "aHVudGVy" // "hunter" in base64
+	// The values that each request shows with read-all and write, but not with read.
+	hidden := map[string][]string{
+		"/services":             {"hunter-env", "hunter-log", "hunter-volume", "hunter-rollout"},
+		"/services/bank":        {"hunter-env", "hunter-old", "hunter-log", "hunter-volume", "hunter-rollout"},
+		"/tasks":                {"hunter-env", "hunter-log", "hunter-message", "hunter-error"},
+		"/tasks/far2":           {"hunter-old", "hunter-log", "hunter-message", "hunter-error"},
+		"/tasks/near1":          {"hunter-env"},
+		"/containers/far2/json": {"hunter-old", "hunter-log", "hunter-error"},
+		"/configs":              {config},
+		"/configs/settings":     {config},
+		"/volumes":              {"hunter-volume"},
+		"/volumes/share":        {"hunter-volume"},
+	}
+	for _, socket := range []warrenv1.DockerSocket{warrenv1.DockerSocket_DOCKER_SOCKET_READ_ALL, warrenv1.DockerSocket_DOCKER_SOCKET_WRITE} {
+		s := serveBank(t)
+		s.startTool(socket)
+		for path, values := range hidden {
+			status, body := s.fromTool(http.MethodGet, path)
+			for _, value := range values {
+				if status != http.StatusOK || !strings.Contains(body, value) {
+					t.Errorf("%v: GET %s lacks %s: %d %s", socket, path, value, status, body)
+				}
+			}
+		}
+		status, body := s.fromTool(http.MethodDelete, "/services/bank")
+		if (status == http.StatusOK) != (socket == warrenv1.DockerSocket_DOCKER_SOCKET_WRITE) {
+			t.Errorf("%v: DELETE got %d %s", socket, status, body)
+		}
+	}
+
+	s := serveBank(t)
+	s.startTool(warrenv1.DockerSocket_DOCKER_SOCKET_READ)
+	for path := range hidden {
+		if _, body := s.fromTool(http.MethodGet, path); strings.Contains(body, "hunter") || strings.Contains(body, config) {
+			t.Errorf("GET %s: %s", path, body)
+		}
+	}
+	for _, c := range []struct {
+		path   string
+		status int
+		text   string
+	}{
+		{"/services", http.StatusOK, `"traefik.enable":"true"`},
+		{"/services/bank", http.StatusOK, `"Env":["PASSWORD="]`},
+		{"/tasks/far2", http.StatusOK, `"NodeID":"n2"`},
+		{"/nodes/n2", http.StatusOK, `"Hostname":"n2"`},
+		{"/configs", http.StatusOK, `"Name":"settings"`},
+		{"/containers/near1/json", http.StatusOK, "PASSWORD=hunter-env"},
+		{"/containers/far2/json", http.StatusNotFound, "read-all"},
+		{"/containers/far2/logs?stdout=1", http.StatusNotFound, "read-all"},
+		{"/containers/far2/stats", http.StatusNotFound, "read-all"},
+		{"/tasks/far2/logs?stdout=1", http.StatusForbidden, "read-all"},
+		{"/containers/near1/top", http.StatusForbidden, "read-only"},
+	} {
+		if status, body := s.fromTool(http.MethodGet, c.path); status != c.status || !strings.Contains(body, c.text) {
+			t.Errorf("GET %s: got %d %s, want %d and %s", c.path, status, body, c.status, c.text)
+		}
+	}
+}
+
+func TestReadSocketHasOnlyContainerEventsOfOwnNode(t *testing.T) {
+	for socket, far := range map[warrenv1.DockerSocket]bool{warrenv1.DockerSocket_DOCKER_SOCKET_READ: false, warrenv1.DockerSocket_DOCKER_SOCKET_READ_ALL: true} {
+		s := serveBank(t)
+		s.startTool(socket)
+		for task, node := range map[string]string{"near1": "n1", "far2": "n2"} {
+			s.events.Append(&warrenv1.Event{
+				Time: timestamppb.New(time.Now().Add(-time.Minute)), Object: warrenv1.EventObject_EVENT_OBJECT_TASK, ObjectId: task, NodeId: node, Action: "running",
+			})
+		}
+		_, body := s.fromTool(http.MethodGet, fmt.Sprintf("/events?since=1&until=%d", time.Now().Unix()-1))
+		if !strings.Contains(body, "near1") || strings.Contains(body, "far2") != far {
+			t.Errorf("%v: got %s", socket, body)
+		}
+	}
+}
+
+// The value read-all gives a task no more than its author may read.
+func TestReadAllOfStackUserCoversOnlyOwnStack(t *testing.T) {
+	s := serveBank(t)
+	s.asStackUser(stackOperator)
+	if _, err := s.deploy(stackOf("k", spec("shop_tool", func(s *warrenv1.ServiceSpec) {
+		s.Task.Container.DockerSocket = warrenv1.DockerSocket_DOCKER_SOCKET_READ_ALL
+	}))); err != nil {
+		t.Fatal(err)
+	}
+	statetest.Put(t, s.store, statetest.Task("tool1", s.store.Snapshot().ServiceByName("shop_tool").GetMeta().GetId(), 1, "n1"))
+	if _, body := s.fromTool(http.MethodGet, "/services"); !strings.Contains(body, "shop_tool") || strings.Contains(body, "bank") {
+		t.Errorf("got %s", body)
+	}
+	for _, path := range []string{"/services/bank", "/tasks/far2", "/containers/near1/json", "/services/bank/logs?stdout=1", "/events"} {
+		if status, body := s.fromTool(http.MethodGet, path); status != http.StatusForbidden {
+			t.Errorf("GET %s: got %d %s", path, status, body)
+		}
+	}
+}
+
+func TestNameAtIdentityProviderGivesTaskNoRights(t *testing.T) {
+	for _, name := range []string{"root", "olga"} {
+		s := serve(t, proto.CloneOf(olga), statetest.Node("n1"))
+		s.caller = caller.Caller{Role: operatorRole, Name: name, Subject: "4711", Local: true} // Local skips the check of the session
+		s.startTool(warrenv1.DockerSocket_DOCKER_SOCKET_WRITE)
+		if status, body := s.fromTool(http.MethodGet, "/services"); status != http.StatusForbidden || !strings.Contains(body, "oidc:"+name+", who is no user") {
+			t.Errorf("%s: got %d %s", name, status, body)
+		}
+	}
+}
+
+func TestOnlyAdminCanBeNamedRoot(t *testing.T) {
+	r := serveTLS(t)
+	users := warrenv1connect.NewUserServiceClient(rpc.NewClient(r.locally(nil), "http://manager"))
+	create := &warrenv1.CreateUserRequest{Name: "root", Role: stackDeployer, Stacks: []string{"shop"}, Certificate: request(t, newKey(t))}
+	_, err := users.CreateUser(t.Context(), create)
+	refused(t, err, connect.CodeInvalidArgument, "only an admin can have this name")
+	create.Role, create.Stacks = adminRole, nil
+	if _, err := users.CreateUser(t.Context(), create); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestRefusedDockerStreamsFail(t *testing.T) {
+	own := statetest.Replicated("shop_web", 1, inStack("shop"))
+	s := serve(t, statetest.Node("n1"), own, statetest.Revision(own), statetest.Task("t1", "shop_web", 1, "n1"))
+	s.asStackUser(stackOperator)
+	for request, want := range map[string]int{
+		"GET /events":                                   http.StatusForbidden,
+		"GET /containers/t1/stats":                      http.StatusForbidden,
+		"GET /containers/t1/stats?stream=0":             http.StatusForbidden,
+		"POST /containers/t1/wait":                      http.StatusForbidden,
+		"GET /containers/t1/logs?stdout=1&follow=1":     http.StatusNotImplemented, // this API has no service for logs
+		"GET /services/shop_web/logs?stdout=1&follow=1": http.StatusNotImplemented,
+	} {
+		method, path, _ := strings.Cut(request, " ")
+		if got := s.docker(method, path, "", nil); got != want {
+			t.Errorf("%s: got %d, want %d", request, got, want)
+		}
+	}
+	s.caller = caller.Caller{Role: warrenv1.Role_ROLE_ANONYMOUS}
+	if got := s.docker(http.MethodGet, "/events", "", nil); got != http.StatusUnauthorized {
+		t.Errorf("without a certificate: got %d", got)
+	}
+}
+
+// These requests change nothing through Warren's API, so that API does not check them.
+func TestViewerCannotControlContainers(t *testing.T) {
+	web := statetest.Replicated("web", 1)
+	s := serve(t, statetest.Node("n1"), web, statetest.Revision(web), statetest.Task("t1", "web", 1, "n1"),
+		statetest.Task("t2", "web", 1, "n1", statetest.In(warrenv1.TaskState_TASK_STATE_FAILED)))
+	for request, accepted := range map[string]int{
+		"POST /containers/t1/resize?h=5&w=9": http.StatusOK,
+		"POST /containers/t1/exec":           http.StatusCreated,
+		"DELETE /containers/t2":              http.StatusNoContent,
+	} {
+		method, path, _ := strings.Cut(request, " ")
+		for role, want := range map[warrenv1.Role]int{warrenv1.Role_ROLE_VIEWER: http.StatusForbidden, operatorRole: accepted} {
+			s.as(role)
+			if got := s.docker(method, path, `{"Cmd": ["sh"]}`, nil); got != want {
+				t.Errorf("%v: %s got %d, want %d", role, request, got, want)
+			}
+		}
+	}
+}
+
+func TestOperatorsCannotChangeLabelsOfProgramsWithHostAccess(t *testing.T) {
+	s := serve(t)
+	privileged := func(s *warrenv1.ServiceSpec) { s.Task.Container.Privileged = true }
+	s.created("agent", privileged)
+	s.created("web")
+	must(s, s.schedules.CreateSchedule, &warrenv1.CreateScheduleRequest{Spec: nightly(func(s *warrenv1.ScheduleSpec) { privileged(s.GetJob()) })})
+	s.reserveHostAccess()
+	s.as(operatorRole)
+	labels := map[string]string{"traefik.enable": "true"}
+	relabel := func(name string) error {
+		changed := proto.CloneOf(s.store.Snapshot().ServiceByName(name).GetSpec())
+		changed.Labels = labels
+		_, err := call(s, s.services.UpdateService, &warrenv1.UpdateServiceRequest{Ref: name, Spec: changed})
+		return err
+	}
+	refused(t, relabel("agent"), connect.CodePermissionDenied, "reserves for admins")
+	if err := relabel("web"); err != nil {
+		t.Error(err)
+	}
+	for _, edit := range []func(*warrenv1.ScheduleSpec){
+		func(s *warrenv1.ScheduleSpec) { s.Labels = labels },
+		func(s *warrenv1.ScheduleSpec) { s.GetJob().Labels = labels },
+	} {
+		changed := proto.CloneOf(s.store.Snapshot().Schedule("nightly").GetSpec())
+		edit(changed)
+		_, err := call(s, s.schedules.UpdateSchedule, &warrenv1.UpdateScheduleRequest{Spec: changed})
+		refused(t, err, connect.CodePermissionDenied, "reserves for admins")
+	}
+	must(s, s.services.ScaleService, &warrenv1.ScaleServiceRequest{Ref: "agent", Replicas: 3})
+}
