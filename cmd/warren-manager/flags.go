@@ -27,7 +27,7 @@ type flags struct {
 	Join           []string `placeholder:"HOST:PORT" help:"Manager of the cluster to join, for unattended installations. It needs a join token. The manager tries until it succeeds. Can be repeated."`
 	JoinToken      string   `placeholder:"TOKEN" help:"Join token from 'warrenctl cluster join-token manager'. Use a file instead: other users can read the command line."`
 	JoinTokenFile  string   `type:"path" placeholder:"FILE" help:"File with the join token. Default: systemd's credential join-token, if there is one."`
-	RaftMultiplier int      `default:"1" placeholder:"N" help:"Factor for the time that managers wait for each other: 1 for a local network, up to 10 for slow or distant connections. Use the same value on every manager."`
+	RaftMultiplier int      `default:"1" placeholder:"N" help:"Factor for the time that managers allow for the network between them: 1 for a local network, up to 10 for slow or distant connections. Use the same value on every manager."`
 	MetricsAddr    string   `default:"${metrics}" placeholder:"HOST:PORT" help:"Address where Prometheus reads metrics: http://HOST:PORT/metrics, without TLS. See docs/monitoring.md. Empty: no metrics."`
 	AuditLog       string   `type:"path" placeholder:"FILE" help:"File for the audit log, in JSON lines. The normal log always contains it too, with audit=true."`
 

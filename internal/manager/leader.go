@@ -19,8 +19,8 @@ import (
 	"github.com/cuemby/warren/internal/manager/state"
 )
 
-// A leader steps down if it receives no answer from the other managers for 0.4 s. While more than
-// manyNodes nodes connect, a manager with two processors can need longer.
+// While more than manyNodes nodes connect, a manager with two processors can need longer for raft's
+// messages than the default timeouts allow.
 const (
 	manyNodes           = 1000
 	manyNodesMultiplier = 5
@@ -44,6 +44,7 @@ func (m *Manager) leaderWork(since time.Time) []leadership.Work {
 	}
 	images := newerimages.Worker{Checker: m.newerImages, Store: m.store, Proposer: m.proposer("images"), Logger: m.logger}
 	work := []leadership.Work{m.dispatcher.Run, backUp, m.newAlerts().Run, images.Run, m.comparisons.Run, m.membership.TrackReachable}
+	work = append(work, m.membership.RecordElection, m.membership.LeaveFullDisk)
 	for _, l := range controlloops.New(controlloops.Dependencies{NewID: id.New, LeadingSince: since, Build: format.This()}) {
 		work = append(work, func(ctx context.Context) error {
 			return loop.Run(ctx, m.store, m.proposer(l.Declare().Name), l, m.logger, m.metrics)

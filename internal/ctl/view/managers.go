@@ -9,17 +9,42 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// ManagerStatus returns the status of a manager in Docker's terms.
+// ManagerStatus returns the status of a manager in Docker's terms, and the problem of its disk.
 func ManagerStatus(m *warrenv1.Manager) string {
 	switch {
 	case m.GetLeader():
-		return "leader"
+		return "leader" + diskStatus(m.GetDisk())
 	case !m.GetReachable():
 		return "unreachable"
 	case !m.GetVoter():
-		return "catching up"
+		return "catching up" + diskStatus(m.GetDisk())
 	}
-	return "reachable"
+	return "reachable" + diskStatus(m.GetDisk())
+}
+
+// diskStatus returns the end of a manager's status.
+func diskStatus(disk *warrenv1.ManagerDisk) string {
+	switch {
+	case disk == nil:
+		return ""
+	case disk.GetState() == warrenv1.ManagerDiskState_MANAGER_DISK_STATE_FAILING:
+		return ", cannot write"
+	case disk.GetInodes():
+		return ", few inodes"
+	case disk.GetState() == warrenv1.ManagerDiskState_MANAGER_DISK_STATE_LOW:
+		return ", disk nearly full"
+	}
+	return ", disk full"
+}
+
+// withDiskProblem returns the number of reachable voters that cannot write their logs, or soon cannot.
+func withDiskProblem(c *warrenv1.GetClusterResponse) (n int) {
+	for _, m := range c.GetManagers() {
+		if m.GetVoter() && m.GetReachable() && m.GetDisk() != nil {
+			n++
+		}
+	}
+	return n
 }
 
 // Quorum describes how many managers are needed, and how many more can fail.
@@ -31,15 +56,22 @@ func Quorum(c *warrenv1.GetClusterResponse) string {
 		}
 	}
 	said := fmt.Sprintf("%d of %d managers needed, %d reachable", c.GetQuorum(), voters, c.GetManagersReachable())
-	switch spare := int(c.GetManagersReachable()) - int(c.GetQuorum()); {
-	case spare < 0:
+	endangered := withDiskProblem(c)
+	if endangered > 0 {
+		said += fmt.Sprintf(", %d of them with a disk problem", endangered)
+	}
+	switch spare := int(c.GetManagersReachable()) - int(c.GetQuorum()) - endangered; {
+	case c.GetManagersReachable() < c.GetQuorum():
 		return said + ": quorum lost, the cluster cannot be changed; see `warrenctl cluster recover --help`"
+	case spare < 0:
+		return said + ": the cluster cannot be changed when the disk space is used up; see `warrenctl manager ls`"
 	case spare == 0 && voters > 1:
 		return said + ": no other manager can fail"
 	case spare == 0:
 		return said + ": with one manager there is no spare; with three, one can fail"
+	default:
+		return said + fmt.Sprintf(": %d can fail", spare)
 	}
-	return said + fmt.Sprintf(": %d can fail", int(c.GetManagersReachable())-int(c.GetQuorum()))
 }
 
 // Managers returns the table of `manager ls`.
@@ -68,6 +100,10 @@ func Managers(managers []*warrenv1.Manager, now time.Time) *output.Table {
 
 func managerColour(m *warrenv1.Manager) output.Colour {
 	switch {
+	case m.GetDisk().GetState() == warrenv1.ManagerDiskState_MANAGER_DISK_STATE_FAILING:
+		return output.Bad
+	case m.GetDisk() != nil && m.GetReachable():
+		return output.Warning
 	case m.GetLeader(), m.GetReachable() && m.GetVoter():
 		return output.Good
 	case !m.GetReachable():

@@ -147,7 +147,7 @@ func (h *membershipService) AnnounceManager(ctx context.Context, req *warrenv1.A
 	err := h.membership.Announce(ctx, &statev1.Member{
 		Meta: &warrenv1.Meta{Id: caller.From(ctx).Name}, Hostname: req.GetHostname(), Addr: req.GetAddr(), Version: req.GetVersion(), Format: req.GetFormat(),
 		Issuer: req.GetIssuer(), CertificateExpiresAt: req.GetCertificateExpiresAt(), MachineId: req.GetMachineId(),
-		GuardsKey: req.GetGuardsKey(),
+		GuardsKey: req.GetGuardsKey(), Disk: req.GetDisk(),
 	})
 	if err != nil {
 		return nil, err

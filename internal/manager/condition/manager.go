@@ -2,6 +2,7 @@ package condition
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -13,6 +14,7 @@ func (s Judge) OfManager(m *warrenv1.Manager) *warrenv1.Condition {
 	var all causes
 	member := s.Member(m.GetId())
 	name := cmp.Or(member.GetHostname(), m.GetId())
+	disk := cmp.Or(m.GetDisk(), member.GetDisk()) // a manager that cannot write cannot store its report
 	switch since := member.GetUnreachableSince(); {
 	case since != nil:
 		all.add(cause{
@@ -20,8 +22,41 @@ func (s Judge) OfManager(m *warrenv1.Manager) *warrenv1.Condition {
 			remedy: "start warren-manager there, and with autolock unlock it; " +
 				"or remove a manager that is lost: `warrenctl manager rm " + name + "`",
 		})
+	case disk != nil: // an unreachable manager's last report may be outdated
+		c := cause{rank: surroundings, state: Degraded, at: disk.GetSince().AsTime().UnixNano()}
+		if disk.GetState() == warrenv1.ManagerDiskState_MANAGER_DISK_STATE_FAILING {
+			c.state = Down
+		}
+		c.message, c.remedy = DescribeManagerDisk(name, disk)
+		all.add(c)
 	case !m.GetVoter():
 		all.add(cause{rank: inProgress, state: Changing, message: "is catching up with the state, and has no vote yet"})
 	}
 	return s.fromCauses(all, time.Time{})
+}
+
+// DescribeManagerDisk returns the problem of a manager's disk, and the remedy.
+func DescribeManagerDisk(manager string, disk *warrenv1.ManagerDisk) (message, remedy string) {
+	its := "the disk of " + disk.GetPath()
+	remedy = "free space on " + manager + ": `warrenctl system df` shows what Warren uses, " +
+		"and `warrenctl system prune` and `warrenctl volume rm` still work"
+	switch disk.GetState() {
+	case warrenv1.ManagerDiskState_MANAGER_DISK_STATE_FULL:
+		return its + " is full, and the manager writes to its reserve", remedy
+	case warrenv1.ManagerDiskState_MANAGER_DISK_STATE_RESERVE_LOW:
+		return its + " is full, and the manager has used most of its reserve", remedy
+	case warrenv1.ManagerDiskState_MANAGER_DISK_STATE_FAILING:
+		if disk.GetError() != "" {
+			return "cannot write its log in " + disk.GetPath() + ": " + disk.GetError(),
+				"repair this disk on " + manager + "; the manager continues by itself when it can write again"
+		}
+		return "cannot write its log: " + its + " is full, and the manager's reserve is used up",
+			"delete files on this disk of " + manager + ", but none in the manager's folder, or enlarge the disk; " +
+				"the manager then continues by itself"
+	}
+	if disk.GetInodes() {
+		return its + " has few or no free inodes, which the manager needs to shorten its log and to renew its certificate",
+			strings.Replace(remedy, "free space", "delete files", 1)
+	}
+	return its + " is nearly full", remedy
 }

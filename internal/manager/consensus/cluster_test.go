@@ -18,15 +18,17 @@ import (
 	"github.com/cuemby/warren/internal/manager/consensus"
 	"github.com/cuemby/warren/internal/manager/consensus/consensustest"
 	"github.com/cuemby/warren/internal/manager/state"
+	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // cluster is a set of managers on a network in memory.
 type cluster struct {
-	t       *testing.T
-	network *consensustest.Network
-	members map[string]*member
-	tune    func(*raft.Config)
+	t          *testing.T
+	network    *consensustest.Network
+	members    map[string]*member
+	tune       func(*raft.Config)
+	multiplier int
 }
 
 // member is the raft node of one manager. The disk keeps its contents when the node stops.
@@ -70,6 +72,7 @@ func (c *cluster) begin(ids ...string) {
 func (c *cluster) options(id string, disk *consensustest.Disk) consensus.Options {
 	return consensus.Options{
 		ID: id, Transport: c.network.Transport(id), Disk: disk.Open(), Logger: slog.New(slog.DiscardHandler), DataDir: c.t.TempDir(), Tune: c.tune,
+		Multiplier: c.multiplier,
 	}
 }
 
@@ -223,7 +226,7 @@ func TestLeaderFailoverKeepsWrites(t *testing.T) {
 		if err := second.create("n2"); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(began); took > 2*time.Second {
+		if took := time.Since(began); took > 3*time.Second {
 			t.Errorf("the next write succeeded only after %v", took)
 		}
 		if !second.has("n1") {
@@ -284,7 +287,7 @@ func TestNewLeaderElectedAfterOneWayNetworkFailure(t *testing.T) {
 				if err := second.create("n1"); err != nil {
 					t.Fatal(err)
 				}
-				if took := time.Since(began); took > 3*time.Second {
+				if took := time.Since(began); took > 5*time.Second { // the leader's lease, then the others' timeout
 					t.Errorf("the next write succeeded only after %v", took)
 				}
 			})
@@ -537,6 +540,9 @@ func TestTransferLeadershipToReachableManager(t *testing.T) {
 		if next := c.leader(); next == leader || next == away || time.Since(began) > 100*time.Millisecond {
 			t.Errorf("%s leads after %v, the leader before was %s", next.id, time.Since(began), leader.id)
 		}
+		if _, cause, previous := c.leader().Election(); cause != statev1.ElectionCause_ELECTION_CAUSE_TRANSFER || previous != leader.id {
+			t.Errorf("got cause %v after leader %q", cause, previous)
+		}
 		if err := leader.TransferLeadership(t.Context()); !errors.Is(err, consensus.ErrNotLeader) {
 			t.Errorf("transfer on a follower: got %v, want ErrNotLeader", err)
 		}
@@ -642,7 +648,7 @@ func TestFullDiskOnLeaderCausesFailover(t *testing.T) {
 			if err := second.create(fmt.Sprintf("n%d", i)); err != nil {
 				t.Fatal(err)
 			}
-			if took := time.Since(began); took > 2*time.Second {
+			if took := time.Since(began); took > 3*time.Second {
 				t.Errorf("the next write succeeded only after %v", took)
 			}
 			// The manager's disk stays full. The manager must not disturb the other managers.
@@ -670,7 +676,7 @@ func TestHangingDiskOnLeaderCausesFailover(t *testing.T) {
 		go func() { lost <- first.create("lost") }()
 		began := time.Now()
 		second := c.leader(first.id)
-		if err := second.create("n1"); err != nil || time.Since(began) > 6*time.Second {
+		if err := second.create("n1"); err != nil || time.Since(began) > 11*time.Second {
 			t.Errorf("after %v, the next write got %v", time.Since(began), err)
 		}
 		time.Sleep(time.Minute)
@@ -697,7 +703,7 @@ func TestSoleManagerRecoversFromFullDisk(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		only.disk.Fill(false)
 		began := time.Now()
-		if err := c.leader().create("n1"); err != nil || time.Since(began) > 2*time.Second {
+		if err := c.leader().create("n1"); err != nil || time.Since(began) > 4*time.Second {
 			t.Errorf("write %v after the disk had space again: %v", time.Since(began), err)
 		}
 	})

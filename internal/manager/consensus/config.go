@@ -30,20 +30,17 @@ const snapshotTransactions = 1 << 17
 // free pages is rebuilt at the start instead of being written with every commit.
 var boltOptions = &bbolt.Options{Timeout: time.Second, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}
 
-// Timeouts for members on one network, with a multiplier of 1. A member that receives no message
-// from the leader for electionTimeout starts an election. A leader that receives no answer from a
-// majority for leaderLease steps down.
+// The election timeout is the sum of pauseAllowance and networkAllowance, and Options.Multiplier
+// multiplies only the second. A member that receives no message from the leader for this time starts
+// an election. A leader that receives no answer from a majority for this time steps down.
 //
-// The lease is as long as raft allows: it must not exceed the election timeout, which
-// checkLeaderNow reduces by a millisecond for a moment. Correct reads do not need a shorter lease,
-// because the leader verifies its leadership before it answers (verify.go).
-//
-// A shorter lease causes needless elections. In a test with two managers and a lease of 250 ms, the
-// leader lost its leadership twice in a minute, because the other manager answered too late. Each
-// manager ran on two busy processors with fifteen waiting processes.
+// On an overloaded machine, a manager's process can get no processor time for more than a second.
+// The timeout is therefore as long as it can be if a leader that has lost its power must be replaced
+// within three seconds. Members do not wait for it if the leader's process has ended: see
+// ReplaceLeader.
 const (
-	electionTimeout = 400 * time.Millisecond
-	leaderLease     = 390 * time.Millisecond
+	pauseAllowance   = 1600 * time.Millisecond
+	networkAllowance = 400 * time.Millisecond
 )
 
 // Limits of Options.Multiplier. The minimum is for managers on one network, the maximum for
@@ -89,14 +86,19 @@ func (o Options) scale(onLAN time.Duration) time.Duration {
 	return time.Duration(max(o.Multiplier, MinMultiplier)) * onLAN
 }
 
+func (o Options) electionTimeout() time.Duration { return pauseAllowance + o.scale(networkAllowance) }
+
 func (o Options) config(logger hclog.Logger, lead chan<- bool) *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(o.ID)
 	c.Logger = logger
 	c.LogLevel = ""
 	c.NotifyCh = lead
-	c.HeartbeatTimeout, c.ElectionTimeout = o.scale(electionTimeout), o.scale(electionTimeout)
-	c.LeaderLeaseTimeout = o.scale(leaderLease)
+	c.HeartbeatTimeout, c.ElectionTimeout = o.electionTimeout(), o.electionTimeout()
+	// The lease is as long as raft allows: it must not exceed the heartbeat timeout, which
+	// checkLeaderNow reduces by a millisecond for a moment. Correct reads do not need a shorter lease,
+	// because the leader verifies its leadership before it answers (verify.go).
+	c.LeaderLeaseTimeout = o.electionTimeout() - 10*time.Millisecond
 	c.MaxAppendEntries = maxAppendEntries
 	c.SnapshotThreshold = snapshotThreshold
 	c.TrailingLogs = snapshotTrailing

@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // Disk is the persistent storage of a node: the log, the node's term and vote, and snapshots of the
@@ -19,7 +21,10 @@ type Disk struct {
 	Snapshots raft.SnapshotStore
 	// Reserve makes sure that there is disk space for the next write to the log.
 	Reserve func() error
-	Close   func() error
+	// Check, if set, refills the space that is reserved for a full disk, and returns the problem of
+	// the disk, or nil. Its argument is whether the disk had a problem until now.
+	Check func(had bool) (*warrenv1.ManagerDisk, error)
+	Close func() error
 }
 
 // disk opens the storage that the options describe.
@@ -31,7 +36,12 @@ func (o Options) disk() (*Disk, error) {
 		return nil, fmt.Errorf("open raft log: %w", err)
 	}
 	path := filepath.Join(o.DataDir, logFile)
-	log, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: boltOptions})
+	space, options := logSpace{folder: o.DataDir}, *boltOptions
+	options.OpenFile = func(name string, flag int, mode os.FileMode) (file *os.File, err error) {
+		space.file, err = os.OpenFile(name, flag, mode)
+		return space.file, err
+	}
+	log, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &options})
 	if err != nil {
 		return nil, fmt.Errorf("open raft log %s: %w (is another warren-manager using this data folder?)", path, err)
 	}
@@ -39,6 +49,7 @@ func (o Options) disk() (*Disk, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open raft snapshots: %w", err), log.Close())
 	}
+	space.keepTestFile()
 	votes, err := openVoteStore(filepath.Join(o.DataDir, voteFile), func() (map[string][]byte, error) { return oldVotes(log) })
 	if err != nil {
 		return nil, errors.Join(err, log.Close())
@@ -47,6 +58,7 @@ func (o Options) disk() (*Disk, error) {
 		Log: log, Stable: votes,
 		Snapshots: &fileSnapshots{SnapshotStore: snapshots, folder: filepath.Join(o.DataDir, snapshotsFolder), log: log, logger: o.Logger},
 		Reserve:   func() error { return reserve(log) },
+		Check:     space.check,
 		Close:     func() error { return errors.Join(votes.close(), log.Close()) },
 	}, nil
 }

@@ -20,9 +20,10 @@ import (
 func (n *Node) watchLeader(closing <-chan struct{}) {
 	limit := n.timings.HeartbeatTimeout
 	// All members run watchLeader. With three managers, the first one that notices the loss gets no
-	// votes, because the other one has not noticed the loss yet. The second one is elected. The
-	// random part of the limit makes it unlikely that both start an election at the same time.
-	randomLimit := func() time.Duration { return limit + rand.N(limit/4) }
+	// votes, because the other one has not noticed the loss yet. The second one is elected, unless
+	// its log is shorter: see retryElections. The random part of the limit makes it unlikely that
+	// both start an election at the same time.
+	randomLimit := func() time.Duration { return limit + rand.N(n.options.scale(electionTurn)) }
 	for wait := randomLimit(); ; {
 		changed := n.Changed()
 		var due <-chan time.Time
@@ -81,6 +82,7 @@ func (n *Node) ReplaceLeader(id string) {
 	}
 	defer n.replacing.Store(false)
 	called := time.Now()
+	n.watcher.leaderEnded(raft.ServerID(id))
 	voters := slices.DeleteFunc(n.voters(), func(s raft.Server) bool { return string(s.ID) == id })
 	slices.SortFunc(voters, func(a, b raft.Server) int { return cmp.Compare(a.ID, b.ID) })
 	turn := slices.IndexFunc(voters, func(s raft.Server) bool { return s.ID == n.id })
@@ -111,18 +113,45 @@ func (n *Node) ReplaceLeader(id string) {
 			return
 		}
 	}
-	// Raft has no function that starts an election. But a member starts one when it receives the
-	// message with which a leader transfers its leadership, so the node sends this message to itself.
-	err := n.transport.TimeoutNow(n.id, n.transport.LocalAddr(), &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}, &raft.TimeoutNowResponse{})
+	n.startElection()
+}
+
+// startElection makes this node a candidate in a new term, without a pre-vote.
+//
+// Raft has no function that starts an election. But a member starts one when it receives the
+// message with which a leader transfers its leadership, so the node sends this message to itself.
+//
+// A candidate would continue its current election instead. So it first sends itself a request for a
+// vote in the next term. It becomes a follower, and refuses the vote, because the request names an
+// empty log.
+func (n *Node) startElection() {
+	var err error
+	addr := n.transport.LocalAddr()
+	if n.raft.State() == raft.Candidate {
+		request := &raft.RequestVoteRequest{RPCHeader: n.header(), Term: n.raft.CurrentTerm() + 1}
+		err = n.transport.RequestVote(n.id, addr, request, &raft.RequestVoteResponse{})
+	}
+	if err == nil {
+		n.started.Store(n.raft.CurrentTerm() + 1)
+		err = n.transport.TimeoutNow(n.id, addr, &raft.TimeoutNowRequest{RPCHeader: n.header()}, &raft.TimeoutNowResponse{})
+	}
 	if err != nil {
 		n.options.Logger.Warn("failed to start an election at once; waiting for the election timeout", "error", err)
+	}
+}
+
+// header returns the header of a message that this node sends without raft.
+func (n *Node) header() raft.RPCHeader {
+	return raft.RPCHeader{
+		ProtocolVersion: raft.ProtocolVersionMax,
+		ID:              []byte(n.id), Addr: n.transport.EncodePeer(n.id, n.transport.LocalAddr()),
 	}
 }
 
 // failingLogFactor extends the election timeouts of a member that cannot write its log. Such a
 // member still has all committed entries, so it could win elections. But it would lose the
 // leadership with its first write.
-const failingLogFactor = 10
+const failingLogFactor = 3
 
 // adjustTimeouts extends the timeouts of a member that cannot write its log, so that other members
 // are elected first. It resets the timeouts when the member can write again. The only voter keeps

@@ -21,6 +21,7 @@ type checkedLog struct {
 	first     atomic.Uint64          // the first entry that raft sees; 0 if it sees all
 	reserve   func() error           // makes sure that there is disk space for the next write
 	onFailure func(error)            // called when writes start to fail, and with nil when they succeed again
+	onWrite   func(bytes int)        // called for each entry that was written; may be nil
 	failing   atomic.Bool
 	writing   atomic.Pointer[time.Time] // when the current write has begun; nil if there is none
 
@@ -41,11 +42,18 @@ func (l *checkedLog) StoreLogs(logs []*raft.Log) error {
 	err := l.store(logs)
 	l.mu.Unlock()
 	l.notify(err)
+	if err == nil && l.onWrite != nil {
+		for _, log := range logs {
+			l.onWrite(len(log.Data))
+		}
+	}
 	return err
 }
 
-// hangingAfter is how long a write of the leader may take on a LAN before another manager should lead.
-const hangingAfter = 3 * time.Second
+// hangingTimeouts is how many election timeouts a write of the leader may take before another
+// manager should become the leader. A disk that is only busy, for example with a backup, can need
+// several seconds for a sync.
+const hangingTimeouts = 4
 
 // hangs reports whether the current write has lasted for longer than the given time.
 func (l *checkedLog) hangs(longer time.Duration) bool {

@@ -166,7 +166,8 @@ func (n *Node) changeMembershipNow(begin func() (raft.IndexFuture, error)) (uint
 // election. It returns ErrNotLeader if this node is not the leader, and ErrAlone if there is no
 // such voter. It returns when this node knows the new leader, or after a moment. If the node stopped
 // earlier, another member could notice this before it knows the new leader, and start an election.
-func (n *Node) TransferLeadership(ctx context.Context) error {
+// The voters whose ids are in `except` are not considered.
+func (n *Node) TransferLeadership(ctx context.Context, except ...string) error {
 	select {
 	case n.changing <- struct{}{}:
 		defer func() { <-n.changing }()
@@ -179,7 +180,7 @@ func (n *Node) TransferLeadership(ctx context.Context) error {
 	}
 	err := ErrAlone
 	for _, s := range n.voters() {
-		if s.ID == n.id || !reachable[string(s.ID)] || !n.mayOffer(s.ID) {
+		if s.ID == n.id || !reachable[string(s.ID)] || slices.Contains(except, string(s.ID)) || !n.mayOffer(s.ID) {
 			continue
 		}
 		err = await(ctx, n.raft.LeadershipTransferToServer(s.ID, s.Address))

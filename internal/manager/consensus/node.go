@@ -25,12 +25,14 @@ type Node struct {
 	commits   *committer
 	verifier  *verifier
 	watcher   *watcher
+	diskWatch diskWatch
 	timings   raft.ReloadableConfig // the normal timeouts
 	timing    sync.Mutex            // held while the timeouts are changed
 	changing  chan struct{}         // semaphore for membership changes and leadership transfers
 	offers    offers                // guarded by changing
 	lead      chan bool
-	replacing atomic.Bool // set while ReplaceLeader runs
+	replacing atomic.Bool   // set while ReplaceLeader runs
+	started   atomic.Uint64 // the term of the last election that startElection has started
 }
 
 // Open starts the node with the contents of its data folder. If the folder is empty, the node waits
@@ -47,13 +49,14 @@ func Open(o Options, m *state.FSM) (*Node, error) {
 	}
 	n := &Node{
 		id: raft.ServerID(o.ID), options: o, disk: disk, watcher: newWatcher(o),
-		changing: make(chan struct{}, 1), lead: make(chan bool, 16),
+		changing: make(chan struct{}, 1), lead: make(chan bool, 16), diskWatch: diskWatch{due: make(chan struct{}, 1)},
 	}
+	n.CheckDisk()
 	n.log = &checkedLog{
-		LogStore: disk.Log, reserve: disk.Reserve, onFailure: n.watcher.logFailure,
+		LogStore: disk.Log, reserve: disk.Reserve, onFailure: n.logFailure, onWrite: n.diskWatch.wrote,
 		needed: func() (uint64, error) { return secondNewest(disk.Snapshots) },
 	}
-	n.transport = newAckTransport(o.Transport, func() bool { return n.log.hangs(o.scale(hangingAfter)) })
+	n.transport = newAckTransport(o.Transport, func() bool { return n.log.hangs(hangingTimeouts * o.electionTimeout()) })
 	cached, err := raft.NewLogCache(logCacheEntries, n.log)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open raft log: %w", err), disk.Close())

@@ -259,7 +259,7 @@ func TestRaftNodeRestartFromSnapshot(t *testing.T) {
 		t.Errorf("the change feed was disturbed by snapshots: reset %v, %d changes", b.Reset, len(b.Changes))
 	}
 	m.close(t)
-	kept, err := filepath.Glob(filepath.Join(dir, "snapshots", "*"))
+	kept, err := filepath.Glob(filepath.Join(dir, "snapshots", "*-*"))
 	if err != nil || len(kept) == 0 || len(kept) > snapshotsRetained {
 		t.Fatalf("got snapshots %v, %v", kept, err)
 	}

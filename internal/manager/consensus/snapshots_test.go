@@ -32,7 +32,7 @@ func snapshotted(t *testing.T, snapshots int) (dir string, all []string) {
 		}
 	}
 	m.close(t)
-	all, err := filepath.Glob(filepath.Join(dir, "snapshots", "*"))
+	all, err := filepath.Glob(filepath.Join(dir, "snapshots", "*-*"))
 	if err != nil || len(all) != min(snapshots, snapshotsRetained) {
 		t.Fatalf("got snapshots %v, %v", all, err)
 	}

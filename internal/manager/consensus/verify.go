@@ -22,7 +22,11 @@ import (
 // send heartbeats, so the others would keep a leader that can neither write nor answer.
 type ackTransport struct {
 	raft.Transport
-	hangs    func() bool // whether the disk hangs
+	hangs func() bool // whether the disk hangs
+	// transferred is the last term in which this node has asked for votes because of a TimeoutNow
+	// message: from the leader, or from startElection.
+	transferred atomic.Uint64
+
 	mu       sync.Mutex
 	sent     uint64 // number of messages so far
 	answered map[raft.ServerID]answer
@@ -86,6 +90,14 @@ func (p pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.Appe
 		return nil, errHangs
 	}
 	return p.AppendPipeline.AppendEntries(args, resp)
+}
+
+// RequestVote implements raft.Transport.
+func (t *ackTransport) RequestVote(id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	if args.LeadershipTransfer {
+		t.transferred.Store(args.Term)
+	}
+	return t.Transport.RequestVote(id, addr, args, resp)
 }
 
 // RequestPreVote implements raft.WithPreVote.

@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -142,6 +143,11 @@ func (v *voteStore) close() error { return v.file.Close() }
 func (v *voteStore) Set(key, value []byte) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	// A candidate that receives a heartbeat stores its unchanged term before it answers. The answer
+	// must not wait for the disk.
+	if stored, ok := v.values[string(key)]; ok && bytes.Equal(stored, value) {
+		return nil
+	}
 	values := maps.Clone(v.values)
 	if values == nil {
 		values = map[string][]byte{}

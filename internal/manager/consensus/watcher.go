@@ -26,6 +26,7 @@ type watcher struct {
 	lastLeader  raft.ServerID // also set while there is no leader
 	ledSince    time.Time     // see LedSince
 	lostAt      time.Time     // when the last leader was lost
+	loss        loss          // why the last leader was lost
 	changed     chan struct{} // closed when one of the other two fields changes
 	unreachable map[raft.ServerID]bool
 }
@@ -81,6 +82,8 @@ func (w *watcher) start(n *Node) {
 		}
 	})
 	w.done.Go(func() { n.watchLeader(w.closing) })
+	w.done.Go(func() { n.retryElections(w.closing) })
+	w.done.Go(func() { n.watchDisk(w.closing) })
 	w.done.Go(func() {
 		for {
 			select {
@@ -166,6 +169,9 @@ func (w *watcher) update(n *Node) {
 	if w.seen.equal(now) {
 		return
 	}
+	if now.leader != w.seen.leader {
+		w.recordLoss(n, now.leader)
+	}
 	switch {
 	case now.leader == "" && w.seen.leader != "":
 		w.lostAt = time.Now()
@@ -200,8 +206,8 @@ func (w *watcher) notify() {
 	w.changed = make(chan struct{})
 }
 
-// Changed returns a channel that is closed when the leader, the membership or the result of
-// Reachable changes. Call Changed before you read them.
+// Changed returns a channel that is closed when the leader, the membership, or the result of
+// Reachable or DiskProblem changes. Call Changed before you read them.
 func (n *Node) Changed() <-chan struct{} {
 	n.watcher.mu.Lock()
 	defer n.watcher.mu.Unlock()

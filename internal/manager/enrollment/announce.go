@@ -29,7 +29,7 @@ const announceRetryWait = 2 * time.Second
 func (e *Enrollment) announcement(mine *pki.Credentials) *statev1.Member {
 	member := &statev1.Member{
 		Meta: &warrenv1.Meta{Id: e.o.Identity.ID()}, Hostname: hostname(), Addr: e.o.Listener.Advertised(), Version: version.Version, Format: dataformat.Manager(),
-		MachineId: machineid.Digest(), GuardsKey: true,
+		MachineId: machineid.Digest(), GuardsKey: true, Disk: e.o.Node.DiskProblem(),
 	}
 	if mine != nil {
 		member.Issuer = mine.Issuer(mine.Certificate())
@@ -38,13 +38,17 @@ func (e *Enrollment) announcement(mine *pki.Credentials) *statev1.Member {
 	return member
 }
 
-// keepAnnounced announces this manager's address, version and certificate whenever they differ from
-// the state. It returns when ctx ends.
+// keepAnnounced announces this manager's address, version, certificate and disk problem whenever they
+// differ from the state. It returns when ctx ends.
 func (e *Enrollment) keepAnnounced(ctx context.Context) {
 	for {
 		_, leaderChanged := e.o.Leadership.State()
 		stateChanged := e.o.Store.Changed()
 		renewed := e.o.Credentials.Changed()
+		var diskChanged <-chan struct{}
+		if node, err := e.o.Node.Get(); err == nil {
+			diskChanged = node.Changed()
+		}
 		var retry <-chan time.Time
 		if err := e.announce(ctx); err != nil {
 			e.o.Logger.Debug("this manager could not announce itself; trying again", "error", err)
@@ -55,6 +59,7 @@ func (e *Enrollment) keepAnnounced(ctx context.Context) {
 		case <-leaderChanged:
 		case <-stateChanged:
 		case <-renewed:
+		case <-diskChanged:
 		case <-retry:
 		case <-ctx.Done():
 			return
@@ -69,13 +74,14 @@ type inputs struct {
 	leader         leadership.State
 	self, leading  *statev1.Member // what the state contains about this manager and the leader
 	hostname, addr string
+	disk           *warrenv1.ManagerDisk
 }
 
 func (e *Enrollment) inputs(s state.Snapshot) inputs {
 	now, _ := e.o.Leadership.State()
 	return inputs{
 		credentials: e.o.Credentials.Get(), leader: now, self: s.Member(e.o.Identity.ID()), leading: s.Member(now.LeaderID),
-		hostname: hostname(), addr: e.o.Listener.Advertised(),
+		hostname: hostname(), addr: e.o.Listener.Advertised(), disk: e.o.Node.DiskProblem(),
 	}
 }
 
@@ -104,11 +110,15 @@ func (e *Enrollment) announce(ctx context.Context) error {
 	// If there is no leader, announce the manager even if its data has not changed. The manager may
 	// know no leader because it was removed from the cluster. Only the answer shows this.
 	current := announced{leader: now.LeaderID, version: in.leading.GetVersion(), member: member}
-	if in.self != nil && (membership.SameMember(in.self, member) || e.announced.equal(current)) && (now.Role == leadership.Leading || now.LeaderID != "") {
+	// A manager that cannot write its log has an outdated state, so it also compares its disk with
+	// its last announcement.
+	stored := membership.SameMember(in.self, member) && (e.announced.member == nil || proto.Equal(e.announced.member.GetDisk(), member.GetDisk()))
+	if in.self != nil && (stored || e.announced.equal(current)) && (now.Role == leadership.Leading || now.LeaderID != "") {
 		e.upToDate = in
 		return nil
 	}
 	if now.Role == leadership.Leading {
+		e.announced = announced{}
 		return e.o.Membership.Announce(ctx, member)
 	}
 	// Send the announcement to any other manager, which forwards it to the leader. This manager may
@@ -141,7 +151,7 @@ func (e *Enrollment) announceAt(ctx context.Context, addr string, member *statev
 	_, err := client.AnnounceManager(ctx, &warrenv1.AnnounceManagerRequest{
 		Addr: member.GetAddr(), Hostname: member.GetHostname(), Version: member.GetVersion(), Format: member.GetFormat(),
 		Issuer: member.GetIssuer(), CertificateExpiresAt: member.GetCertificateExpiresAt(), MachineId: member.GetMachineId(),
-		GuardsKey: member.GetGuardsKey(),
+		GuardsKey: member.GetGuardsKey(), Disk: member.GetDisk(),
 	})
 	return err
 }

@@ -20,6 +20,8 @@ type Leader struct {
 	// Since is when the leadership began. If there is no leader, it is when the last leader was
 	// lost.
 	Since time.Time
+	// WriteFailure is set if there is no leader and this manager cannot write its log.
+	WriteFailure error
 }
 
 // Known reports whether there is a manager that can answer calls: this manager, or a leader whose

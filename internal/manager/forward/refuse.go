@@ -63,13 +63,20 @@ func (f *Forwarder) refuseAsOutsider(w http.ResponseWriter, r *http.Request) {
 
 // leaderless is the error for a cluster without a leader. Its text tells the user what to do.
 type leaderless struct {
-	since time.Time
-	peers []peerState
+	since        time.Time
+	peers        []peerState
+	writeFailure error // see Leader
 }
 
 // Error implements error.
 func (l *leaderless) Error() string {
 	var b strings.Builder
+	if l.writeFailure != nil {
+		if len(l.peers) == 0 {
+			return l.writeFailure.Error()
+		}
+		fmt.Fprintf(&b, "%v. Also, ", l.writeFailure)
+	}
 	fmt.Fprintf(&b, "the cluster has no leader, since %s ago: its managers, of which most must answer, ", time.Since(l.since).Round(time.Second))
 	if len(l.peers) == 0 {
 		b.WriteString("do not agree on one")
@@ -100,6 +107,6 @@ func (f *Forwarder) explain(ctx context.Context, err error) error {
 		return err
 	}
 	leader, _ := f.cluster.Leader()
-	lost := &leaderless{leader.Since, f.probes.check(ctx, f.cluster.Peers(), f.credentials)}
+	lost := &leaderless{leader.Since, f.probes.check(ctx, f.cluster.Peers(), f.credentials), leader.WriteFailure}
 	return rpc.NewError(connect.CodeUnavailable, lost)
 }

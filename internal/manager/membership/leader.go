@@ -22,6 +22,16 @@ func (m *Membership) Leader() (forward.Leader, <-chan struct{}) {
 		leader.Here = true
 		return leader, changed
 	}
+	// A manager that cannot write its log can be elected again and again, but never becomes ready.
+	if now.LeaderID == "" || now.LeaderID == m.o.Self() {
+		if leader.WriteFailure = m.o.Node.WriteFailure(); leader.WriteFailure != nil {
+			if len(m.Peers()) == 0 { // waiting for an election would not help
+				leader.Since = m.o.Node.DiskProblem().GetSince().AsTime()
+			}
+			leader.ID = ""
+			return leader, changed
+		}
+	}
 	// This manager was elected and will be ready in a moment. It answers the call itself, because
 	// the API waits until the manager is ready.
 	if now.LeaderID == m.o.Self() {

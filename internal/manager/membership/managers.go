@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/manager/authority"
@@ -110,6 +111,7 @@ func (m *Membership) Announce(ctx context.Context, member *statev1.Member) error
 			return refusal.NotPossible("the cluster's state has format %d, and warren-manager %s knows formats up to %d: install version %s, which this cluster uses, on the joining machine and try again",
 				format, version.Display(member.GetVersion()), state.FormatOf(member), version.Version)
 		case before == nil:
+			member.Disk = withSince(member.GetDisk(), timestamppb.Now())
 			t.Create(member)
 		case !SameMember(before, member):
 			state.Update(t, before, func(after *statev1.Member) {
@@ -117,6 +119,7 @@ func (m *Membership) Announce(ctx context.Context, member *statev1.Member) error
 				after.Format, after.GuardsKey = member.GetFormat(), member.GetGuardsKey()
 				after.Issuer = cmp.Or(member.GetIssuer(), after.GetIssuer())
 				after.MachineId = cmp.Or(member.GetMachineId(), after.GetMachineId())
+				after.Disk = withSince(member.GetDisk(), cmp.Or(before.GetDisk().GetSince(), timestamppb.Now()))
 				if member.GetCertificateExpiresAt() != nil {
 					after.CertificateExpiresAt = member.GetCertificateExpiresAt()
 				}
@@ -175,11 +178,12 @@ func (m *Membership) checkCopy(known *statev1.Member, addr string) error {
 }
 
 // SameMember reports whether announcing a manager would change nothing. An empty field of the
-// announcement does not change the stored value.
+// announcement, except the disk, does not change the stored value.
 func SameMember(before, announced *statev1.Member) bool {
 	return before.GetHostname() == announced.GetHostname() && before.GetAddr() == cmp.Or(announced.GetAddr(), before.GetAddr()) &&
 		before.GetVersion() == announced.GetVersion() && before.GetFormat() == announced.GetFormat() && before.GetGuardsKey() == announced.GetGuardsKey() && before.GetIssuer() == cmp.Or(announced.GetIssuer(), before.GetIssuer()) &&
 		before.GetMachineId() == cmp.Or(announced.GetMachineId(), before.GetMachineId()) &&
+		sameDisk(before.GetDisk(), announced.GetDisk()) &&
 		(announced.GetCertificateExpiresAt() == nil || proto.Equal(before.GetCertificateExpiresAt(), announced.GetCertificateExpiresAt()))
 }
 

@@ -52,7 +52,7 @@ func (m *Membership) Ready(ctx context.Context) error {
 			return refusal.ErrUninitialized
 		}
 		if err := m.o.Leadership.Await(ctx, m.o.ElectionWait, m.o.Self()); err != nil {
-			return err
+			return m.o.Node.NameDisk(err)
 		}
 	}
 	if m.o.Store.Snapshot().Cluster() == nil {
@@ -64,7 +64,7 @@ func (m *Membership) Ready(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return node.VerifyLeader(ctx)
+	return m.o.Node.NameDisk(node.VerifyLeader(ctx))
 }
 
 // HasState implements requests.Membership.
@@ -73,6 +73,9 @@ func (m *Membership) HasState() error {
 		return err
 	}
 	if m.o.Store.Snapshot().Cluster() == nil {
+		if err := m.o.Node.WriteFailure(); err != nil {
+			return err
+		}
 		return refusal.Unavailable("the cluster has no leader, and this manager has not received its state since it was started: " +
 			"bring other managers back, or if they are lost for good run `warrenctl cluster recover` on this machine")
 	}
@@ -99,6 +102,10 @@ func (m *Membership) Managers() ([]*warrenv1.Manager, error) {
 		})
 	}
 	for _, manager := range managers {
+		manager.Disk = s.Member(manager.GetId()).GetDisk()
+		if own := node.DiskProblem(); manager.GetId() == m.o.Self() && !sameDisk(manager.GetDisk(), own) {
+			manager.Disk = own
+		}
 		manager.Condition = condition.New(s, time.Now()).OfManager(manager)
 	}
 	return managers, nil

@@ -62,6 +62,7 @@ type Holder struct {
 	transport *rafttransport.Transport
 
 	separating atomic.Bool // set while the function Separated runs
+	cleanUp    cleanUp
 }
 
 // New returns a Holder without a node.
@@ -74,6 +75,7 @@ func (h *Holder) Open() error {
 	if err != nil {
 		return errors.Join(err, transport.Close())
 	}
+	h.cleanUp.extend()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.node, h.transport = node, transport
@@ -143,7 +145,7 @@ func (h *Holder) Initialized() (bool, error) {
 }
 
 // Propose implements loop.Proposer. If a user has made the call, the transactions contain the
-// user's name.
+// user's name. If the managers' disks are full, Propose can refuse or wait: see fulldisk.go.
 func (h *Holder) Propose(ctx context.Context, transactions ...*state.Transaction) ([]error, error) {
 	node, err := h.Get()
 	if err != nil {
@@ -153,8 +155,15 @@ func (h *Holder) Propose(ctx context.Context, transactions ...*state.Transaction
 		for _, t := range transactions {
 			t.By(who.Name)
 		}
+		err = h.admitChange(node, transactions)
+	} else {
+		err = h.awaitRoom(ctx, node, transactions)
 	}
-	return node.Propose(ctx, transactions...)
+	if err != nil {
+		return nil, err
+	}
+	refused, err := node.Propose(ctx, transactions...)
+	return refused, h.NameDisk(err)
 }
 
 // Serve receives raft's messages on a connection that another manager has opened. It returns when
