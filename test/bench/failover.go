@@ -7,7 +7,9 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -21,12 +23,13 @@ import (
 const (
 	managers    = 3
 	leaderKills = 20
+	leaderStops = 5
 )
 
 // measureFailover measures a cluster of three managers on this machine. It first measures how many
 // services can be created per second. Then it kills the leader several times, and measures the time
 // until the next write succeeds. The write goes to one of the remaining managers, like a command of
-// a user.
+// a user. It also measures this for a leader that is frozen, which is as silent as one without power.
 func measureFailover(ctx context.Context, b *bench) (err error) {
 	t := &trio{bench: b}
 	defer func() { err = errors.Join(err, t.close()) }()
@@ -42,18 +45,24 @@ func measureFailover(ctx context.Context, b *bench) (err error) {
 	b.row(fmt.Sprintf("creates_per_s_3m_%d", maxCallers), rate, "/s", "service creates, durable on two of three managers, over the leader's unix socket")
 	var took []time.Duration
 	for round := range leaderKills {
-		d, err := t.killLeader(ctx, fmt.Sprintf("failover-%d", round))
+		d, err := t.killLeader(ctx, fmt.Sprintf("failover-%d", round), syscall.SIGKILL)
 		if err != nil {
 			return fmt.Errorf("measure the failover after kill %d of the leader: %w", round, err)
 		}
 		took = append(took, d)
 	}
 	b.row("leader_failover_ms", milliseconds(median(took)), "ms", fmt.Sprintf("from the leader's kill -9 to the next write, median of %d", leaderKills))
-	worst := took[0]
-	for _, d := range took {
-		worst = max(worst, d)
+	b.row("leader_failover_worst_ms", milliseconds(slices.Max(took)), "ms", "the worst of them")
+	took = nil
+	for round := range leaderStops {
+		d, err := t.killLeader(ctx, fmt.Sprintf("silence-%d", round), syscall.SIGSTOP)
+		if err != nil {
+			return fmt.Errorf("measure the failover after freeze %d of the leader: %w", round, err)
+		}
+		took = append(took, d)
 	}
-	b.row("leader_failover_worst_ms", milliseconds(worst), "ms", "the worst of them")
+	b.row("leader_silent_ms", milliseconds(median(took)), "ms", fmt.Sprintf("from the leader's kill -STOP to the next write, median of %d", leaderStops))
+	b.row("leader_silent_worst_ms", milliseconds(slices.Max(took)), "ms", "the worst of them")
 	return nil
 }
 
@@ -61,6 +70,8 @@ func measureFailover(ctx context.Context, b *bench) (err error) {
 type trio struct {
 	bench *bench
 	all   []*seat
+	// prepare, if set, is called with the data folder of each manager before its first start.
+	prepare func(dataDir string) error
 }
 
 // seat is the place of one of the three managers: its data folder and its address. The seat stays
@@ -82,6 +93,11 @@ func (t *trio) start(ctx context.Context) (joins []time.Duration, err error) {
 			return nil, err
 		}
 		t.all = append(t.all, s)
+		if t.prepare != nil {
+			if err := t.prepare(filepath.Join(s.dir, "data")); err != nil {
+				return nil, err
+			}
+		}
 		if err := s.start(ctx, t.bench.bin); err != nil {
 			return nil, err
 		}
@@ -153,15 +169,15 @@ func (t *trio) creates(ctx context.Context) (float64, error) {
 	return callRate(maxCallers, createTime, func() error { return t.all[0].create(ctx, fmt.Sprintf("api-%d", serial.Add(1))) })
 }
 
-// killLeader kills the leader and returns how long it took until the next write succeeded. Then it
-// restarts the killed manager.
-func (t *trio) killLeader(ctx context.Context, name string) (time.Duration, error) {
+// killLeader sends the leader a signal and returns how long it took until the next write succeeded.
+// Then it kills this manager and starts it again.
+func (t *trio) killLeader(ctx context.Context, name string, signal syscall.Signal) (time.Duration, error) {
 	leader, other, err := t.leader(ctx)
 	if err != nil {
 		return 0, err
 	}
 	begin := time.Now()
-	if err := leader.process.command.Process.Kill(); err != nil {
+	if err := leader.process.command.Process.Signal(signal); err != nil {
 		return 0, err
 	}
 	for {
@@ -174,6 +190,7 @@ func (t *trio) killLeader(ctx context.Context, name string) (time.Duration, erro
 		}
 	}
 	took := time.Since(begin)
+	_ = leader.process.command.Process.Kill() // it may have ended
 	if err := leader.process.stop(); err != nil {
 		return 0, err
 	}

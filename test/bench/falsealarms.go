@@ -7,7 +7,6 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
-	"syscall"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -41,17 +40,11 @@ func measureFalseAlarms(ctx context.Context, b *bench) (err error) {
 			return fmt.Errorf("lose packets: %w", err)
 		}
 	}
-	for range 2 * runtime.NumCPU() {
-		busy := exec.CommandContext(ctx, "sh", "-c", "while :; do :; done")
-		busy.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-		if err := busy.Start(); err != nil {
-			return err
-		}
-		defer func() {
-			_ = busy.Process.Kill()
-			_ = busy.Wait() // it was killed
-		}()
+	stop, err := keepBusy(ctx, 2*runtime.NumCPU())
+	if err != nil {
+		return err
 	}
+	defer stop()
 	began := time.Now()
 	select {
 	case <-time.After(b.load):

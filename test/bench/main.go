@@ -51,6 +51,7 @@ var benchmarks = []benchmark{
 	{"dashboard", measureDashboard},
 	{"docker_api", measureDockerAPI},
 	{"failover", measureFailover},
+	{"elections", measureElections},
 	{"overlay", measureThroughput},
 	{"publish", measurePublish},
 	{"vip", measureVIP},
@@ -92,6 +93,7 @@ type bench struct {
 	bin     string
 	rounds  int
 	load    time.Duration
+	busy    int   // processes for each processor that measureElections keeps busy
 	machine *host // created at first use
 	figures map[string]float64
 
@@ -122,7 +124,8 @@ func run() (err error) {
 	file := flag.String("json", "build/bench.json", "where the figures are written")
 	bin := flag.String("bin", "bin", "folder of the binaries to measure")
 	rounds := flag.Int("rounds", 3, "rounds of each timing; the median is quoted")
-	load := flag.Duration("load", 15*time.Second, "how long each run of failed_requests lasts")
+	load := flag.Duration("load", 15*time.Second, "how long false_alarms, elections and each run of failed_requests last")
+	busy := flag.Int("busy", 16, "busy processes for each processor during elections; 0 if the machine is already overloaded")
 	swarmRoot := flag.String("swarm", "", "measure Docker Swarm as well, on machines with this root file system (swarmroot.sh)")
 	other := flag.String("compare", "", "compare with the commit in this folder (compare.sh)")
 	flag.Parse()
@@ -136,7 +139,7 @@ func run() (err error) {
 	if *other != "" {
 		return comparison{other: *other, bin: *bin, load: *load}.run(ctx, chosen)
 	}
-	b := &bench{bin: *bin, rounds: max(1, *rounds), load: *load, figures: map[string]float64{}, swarmRoot: *swarmRoot}
+	b := &bench{bin: *bin, rounds: max(1, *rounds), load: *load, busy: *busy, figures: map[string]float64{}, swarmRoot: *swarmRoot}
 	defer func() { err = errors.Join(err, b.close()) }()
 	for _, m := range benchmarks {
 		if !chosen.MatchString(m.name) {
