@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	// maxMessage limits the size of a message in both directions.
-	maxMessage = 16 << 20
+	// maxRequest limits the size of a message from the page, as the managers' API does. maxMessage limits
+	// a message to the page.
+	maxRequest, maxMessage = 4 << 20, 16 << 20
 	// These are the flags of messages in Connect's streaming protocol
 	// (https://connectrpc.com/docs/protocol#streaming-rpcs).
 	flagCompressed, flagEnd = 1, 2
@@ -45,7 +46,7 @@ func (a *api) serveStream(w http.ResponseWriter, r *http.Request) {
 	}
 	defer func() { _ = socket.CloseNow() }()
 	limit, _ := r.Context().Value(readLimitKey{}).(int64)
-	socket.SetReadLimit(cmp.Or(limit, maxMessage))
+	socket.SetReadLimit(cmp.Or(limit, maxRequest))
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 
@@ -115,7 +116,7 @@ func next(ctx context.Context, socket *websocket.Conn) (framed []byte, ended boo
 		return nil, true, err
 	}
 	framed = make([]byte, prefixBytes, prefixBytes+len(message))
-	binary.BigEndian.PutUint32(framed[1:], uint32(len(message))) //nolint:gosec // at most maxMessage
+	binary.BigEndian.PutUint32(framed[1:], uint32(len(message))) //nolint:gosec // at most maxRequest
 	return append(framed, message...), false, nil
 }
 

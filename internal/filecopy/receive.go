@@ -110,7 +110,7 @@ func (x *receiver) failed(name string, err error) error {
 }
 
 func (x *receiver) all(ctx context.Context, from io.Reader) error {
-	for archive := tar.NewReader(from); ; {
+	for archive := NewReader(from); ; {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
 			break

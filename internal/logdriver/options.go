@@ -6,13 +6,14 @@ import (
 	"net"
 	"net/url"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/docker/go-units"
+
+	"github.com/cuemby/warren/internal/inputlimit"
 )
 
 // Options are the options of a driver. The methods ignore wrong values, which Check refuses.
@@ -153,7 +154,7 @@ func checkPath(text string) error {
 }
 
 func checkPattern(text string) error {
-	if _, err := regexp.Compile(text); err != nil {
+	if _, err := inputlimit.Regexp(text); err != nil {
 		return fmt.Errorf("is not a regular expression: %w", err)
 	}
 	return nil

@@ -80,31 +80,20 @@ func finite(node parse.Node) error {
 	return nil
 }
 
-// stringHeaderBytes is the memory that each element of a list of texts needs.
-const stringHeaderBytes = 16
-
 // functions returns the functions of Docker's templates (daemon/logger/templates), for one execution.
 func functions() template.FuncMap {
 	work := &templatelimit.Work{Left: mostWork, TooLarge: errTooMuchWork}
-	counted := func(f func(string) string) any {
-		return func(text string) (string, error) { return f(text), work.Count(text) }
-	}
 	all := work.Functions()
 	maps.Copy(all, template.FuncMap{
 		"json": func(value any) (string, error) {
 			text, err := json.Marshal(value)
 			return string(text), errors.Join(err, work.Add(len(text)))
 		},
-		"split": func(text, separator string) ([]string, error) {
-			if err := work.Add(len(text) + strings.Count(text, separator)*stringHeaderBytes); err != nil {
-				return nil, err
-			}
-			return strings.Split(text, separator), nil
-		},
+		"split": work.Split,
 		"join":  work.Join,
-		"lower": counted(strings.ToLower),
-		"upper": counted(strings.ToUpper),
-		"title": counted(title),
+		"lower": work.Counted(strings.ToLower),
+		"upper": work.Counted(strings.ToUpper),
+		"title": work.Counted(title),
 		"pad": func(text string, before, after int) (string, error) {
 			if text == "" {
 				return "", nil

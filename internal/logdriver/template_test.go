@@ -1,11 +1,11 @@
 package logdriver_test
 
 import (
-	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/cuemby/warren/internal/logdriver"
+	"github.com/cuemby/warren/test/memorycap"
 )
 
 func TestTemplateThatGrowsIsRefused(t *testing.T) {
@@ -16,16 +16,12 @@ func TestTemplateThatGrowsIsRefused(t *testing.T) {
 	info := logdriver.Info{ContainerEnv: []string{"A=" + strings.Repeat("x", 100_000)}}
 	for _, step := range steps {
 		t.Run(step, func(t *testing.T) {
-			var before, after runtime.MemStats
-			runtime.ReadMemStats(&before)
-			_, err := info.Expand(`{{$a := "x\"x"}}` + strings.Repeat("{{$a = "+step+"}}", 40))
-			runtime.ReadMemStats(&after)
-			if err == nil || !strings.Contains(err.Error(), "the limit is 1 MiB") {
-				t.Errorf("got %v, want an error that names the limit", err)
-			}
-			if used := after.TotalAlloc - before.TotalAlloc; used > 32<<20 {
-				t.Errorf("the template has allocated %d MiB", used>>20)
-			}
+			memorycap.Run(t, 64<<20, func(t *testing.T) {
+				_, err := info.Expand(`{{$a := "x\"x"}}` + strings.Repeat("{{$a = "+step+"}}", 40))
+				if err == nil || !strings.Contains(err.Error(), "the limit is 1 MiB") {
+					t.Errorf("got %v, want an error that names the limit", err)
+				}
+			})
 		})
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"regexp"
 
+	"github.com/cuemby/warren/internal/inputlimit"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -24,7 +25,7 @@ func New(s *warrenv1.LogSelection) (*Filter, error) {
 	}
 	f := &Filter{level: s.GetLevel()}
 	if s.GetGrep() != "" {
-		pattern, err := regexp.Compile(s.GetGrep())
+		pattern, err := inputlimit.Regexp(s.GetGrep())
 		if err != nil {
 			return nil, fmt.Errorf("the pattern %q is wrong: %w", s.GetGrep(), err)
 		}

@@ -1,6 +1,9 @@
 package reason
 
-import "strings"
+import (
+	"fmt"
+	"strings"
+)
 
 // Problem is a value in a request that cannot be accepted.
 type Problem struct {
@@ -25,8 +28,14 @@ func NewProblem(rule, message string, path ...string) Problem {
 	return Problem{Rule: rule, Field: field.String(), Message: message}
 }
 
-// DescribeProblems returns all problems as one text for users.
+// MaxProblems limits how many problems an error names.
+const MaxProblems = 1000
+
+// DescribeProblems returns the problems as one text for users.
 func DescribeProblems(problems []Problem) string {
+	if more := len(problems) - MaxProblems; more > 0 {
+		return fmt.Sprintf("%s; and %d more", DescribeProblems(problems[:MaxProblems]), more)
+	}
 	texts := make([]string, 0, len(problems))
 	for _, p := range problems {
 		if p.Field != "" {

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
+	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/registries"
 )
 
@@ -29,6 +30,13 @@ var background = patience{connect: 5 * time.Second, ask: 15 * time.Second}
 // listTime limits the time to list the tags of an image. Some images have ten thousands of them,
 // and registries return them in pages.
 const listTime = time.Minute
+
+const (
+	// maxAnswerBytes limits a manifest, a configuration, and a page of tags. Nodes have the same limit.
+	maxAnswerBytes = 8 << 20
+	// maxTagsBytes limits the memory for all pages of tags.
+	maxTagsBytes = 32 << 20
+)
 
 // Repository asks a registry about the images with one name. All questions share the connections
 // and the token. Create it with Open. Only one goroutine may use it.
@@ -105,7 +113,8 @@ func (r *Repository) prepare(ctx context.Context, h *host) error {
 	if err != nil {
 		return err
 	}
-	h.puller, err = remote.NewPuller(remote.WithTransport(watched{h.Transport, &r.Limits}), remote.WithAuth(login),
+	limited := inputlimit.Transport{Next: h.Transport, Server: "the registry", Limit: maxAnswerBytes}
+	h.puller, err = remote.NewPuller(remote.WithTransport(watched{limited, &r.Limits}), remote.WithAuth(login),
 		remote.WithUserAgent("warren"), remote.WithRetryPredicate(func(error) bool { return false }), remote.WithRetryStatusCodes())
 	return err
 }
@@ -154,8 +163,30 @@ func isIncomplete(err error) bool {
 // Tags returns all tags.
 func (r *Repository) Tags(ctx context.Context) (tags []string, err error) {
 	err = r.eachHost(ctx, listTime, func(ctx context.Context, p *remote.Puller) (err error) {
-		tags, err = p.List(ctx, r.name)
+		tags, err = listTags(ctx, p, r.name)
 		return err
 	})
 	return tags, err
+}
+
+func listTags(ctx context.Context, p *remote.Puller, repository name.Repository) (tags []string, err error) {
+	pages, err := p.Lister(ctx, repository)
+	if err != nil {
+		return nil, err
+	}
+	const entryBytes = 64
+	for size := 0; pages.HasNext(); {
+		page, err := pages.Next(ctx)
+		if err != nil {
+			return nil, err
+		}
+		for _, tag := range page.Tags {
+			size += entryBytes + len(tag)
+		}
+		if size > maxTagsBytes {
+			return nil, inputlimit.TooLarge("the list of tags", maxTagsBytes)
+		}
+		tags = append(tags, page.Tags...)
+	}
+	return tags, nil
 }

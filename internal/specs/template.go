@@ -26,14 +26,12 @@ type Template struct {
 }
 
 const (
-	// mostTemplateBytes limits the result, because a template can contain a large config many
-	// times.
-	mostTemplateBytes = 4 << 20
-	// mostTemplateWork limits the size of all texts together that functions receive and return.
-	mostTemplateWork = 32 << 20
 	// mostTemplateNodes limits how many nodes a template has if the templates that it calls are
 	// inserted.
 	mostTemplateNodes = 1_000_000
+	// mostTemplateBranches limits the actions that contain other actions. The parser needs more than
+	// 1 KiB of stack for each level.
+	mostTemplateBranches = 10_000
 	// mostTemplateCalls limits how deeply templates call each other. So no template can call
 	// itself.
 	mostTemplateCalls = 20
@@ -57,6 +55,9 @@ const TemplateHelp = `use names such as {{.Service.Name}}, {{env "NAME"}}, {{sec
 // the dashes that remove the space around the action.
 var templateAction = regexp.MustCompile(`\{\{(-?)\s*(/\*[^*]*\*/|[^{}/][^{}]*?)\s*(-?)\}\}`)
 
+// templateBranch matches the start of an action that contains other actions.
+var templateBranch = regexp.MustCompile(`\{\{-?\s*(else\s+)?(if|with|range|block)\b`)
+
 // ParseTemplate reads a template. The errors name the line and quote the mistake.
 func ParseTemplate(text string) (*Template, error) { return (&Template{}).parse(text) }
 
@@ -67,6 +68,9 @@ func ParseSecretTemplate(secretID, text string) (*Template, error) {
 }
 
 func (t *Template) parse(text string) (*Template, error) {
+	if len(templateBranch.FindAllStringIndex(text, mostTemplateBranches+1)) > mostTemplateBranches {
+		return nil, fmt.Errorf("the template is too large: the limit is %d times {{if}}, {{with}} and {{range}}", mostTemplateBranches)
+	}
 	// Braces that are not closed are text.
 	if end := strings.LastIndex(text, "}}") + 1; strings.Contains(text[end:], "{{") {
 		text = text[:end] + strings.ReplaceAll(text[end:], "{{", "{{`{{`}}")
@@ -281,26 +285,26 @@ func (t *Template) Execute(names Names, call func(function, argument string) (st
 		at[parts[len(parts)-1]] = value
 	}
 	values["Service"].(map[string]any)["Labels"] = names.ServiceLabels
-	result := templatelimit.Text{Limit: mostTemplateBytes, TooLarge: errTooLarge}
+	result := templatelimit.Text{Limit: templatelimit.MaxResult, TooLarge: errTooLarge}
 	if err := t.parsed.Funcs(templateFunctions(call)).Execute(&result, values); err != nil {
 		return "", t.explain(err)
 	}
 	return result.String(), nil
 }
 
-var errTooLarge = fmt.Errorf("the result is too large: the limit is %d MiB", mostTemplateBytes>>20)
+var errTooLarge = fmt.Errorf("the result is too large: the limit is %d MiB", templatelimit.MaxResult>>20)
 
 // templateFunctions returns the functions of templates that text/template does not have, or whose
 // results it does not limit.
 func templateFunctions(call func(function, argument string) (string, error)) template.FuncMap {
-	work := &templatelimit.Work{Left: mostTemplateWork, TooLarge: errTooLarge}
+	work := &templatelimit.Work{Left: templatelimit.MaxWork, TooLarge: templatelimit.ErrTooMuchWork}
 	lookup := func(function string) any {
 		return func(argument string) (string, error) {
 			value, err := call(function, argument)
 			if err != nil {
 				return "", &callError{fmt.Errorf("%s: %w", function, err)}
 			}
-			return value, nil
+			return value, work.Add(len(value))
 		}
 	}
 	// equal compares values as texts, so that {{eq .Task.Slot 1}} works.

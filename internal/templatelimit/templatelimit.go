@@ -13,6 +13,18 @@ import (
 	"text/template"
 )
 
+// The limits of all templates, in bytes. Templates with a short result, such as a tag of logs, have
+// lower ones.
+const (
+	// MaxResult limits the result, because a template can contain a large config many times.
+	MaxResult = 4 << 20
+	// MaxWork limits the size of all texts together that functions receive and return.
+	MaxWork = 32 << 20
+)
+
+// ErrTooMuchWork reports that a template has exceeded MaxWork.
+var ErrTooMuchWork = fmt.Errorf("the result is too large: the limit is %d MiB for the texts that functions handle", MaxWork>>20)
+
 // Work counts the bytes that the functions of one execution of a template receive and return.
 type Work struct {
 	// Left is the number of bytes that the functions may still handle.
@@ -51,6 +63,20 @@ func (w *Work) Join(texts []string, separator string) (string, error) {
 		}
 	}
 	return strings.Join(texts, separator), nil
+}
+
+// Split is like strings.Split, but counts the result before it needs the memory.
+func (w *Work) Split(text, separator string) ([]string, error) {
+	const stringHeaderBytes = 16
+	if err := w.Add(len(text) + strings.Count(text, separator)*stringHeaderBytes); err != nil {
+		return nil, err
+	}
+	return strings.Split(text, separator), nil
+}
+
+// Counted returns a function for templates that calls f, and counts the size of its operand.
+func (w *Work) Counted(f func(string) string) func(string) (string, error) {
+	return func(text string) (string, error) { return f(text), w.Count(text) }
 }
 
 // wideVerb matches the verbs of printf that can make a short text very long, or repeat an operand.

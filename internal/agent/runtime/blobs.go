@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	contentproxy "github.com/containerd/containerd/v2/core/content/proxy"
 	"github.com/containerd/errdefs"
 	"github.com/opencontainers/go-digest"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -53,7 +54,7 @@ func (r *Runtime) OpenBlob(ctx context.Context, blob string) (imageshare.File, i
 			return file, info.Size, nil
 		}
 	}
-	reader, err := r.client.ContentStore().ReaderAt(ctx, imagespec.Descriptor{Digest: sum, Size: info.Size}) // slower
+	reader, err := contentproxy.NewContentStore(r.client.Conn()).ReaderAt(ctx, imagespec.Descriptor{Digest: sum, Size: info.Size}) // slower
 	return reader, info.Size, err
 }
 

@@ -173,7 +173,7 @@ func interpreterOf(file *os.File) (interpreter, argument string) {
 	if !bytes.HasPrefix(start, []byte(elf.ELFMAG)) {
 		return "", ""
 	}
-	program, err := elf.NewFile(file)
+	program, err := openELF(file, start)
 	if err != nil || !runsHere(start) { // a program for another machine has another problem
 		return "", ""
 	}

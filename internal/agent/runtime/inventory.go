@@ -17,6 +17,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	"github.com/opencontainers/image-spec/identity"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/cuemby/warren/internal/inputlimit"
 )
 
 // Labels of images in containerd.
@@ -156,7 +158,7 @@ func (r *Runtime) pieces(ctx context.Context, at imagespec.Descriptor, blobs map
 // refers to the image's configuration, which contains the names of the layers.
 func (r *Runtime) layers(ctx context.Context, config imagespec.Descriptor, layers, into map[string]int64) error {
 	blob, err := content.ReadBlob(ctx, r.client.ContentStore(), config)
-	if errdefs.IsNotFound(err) {
+	if errdefs.IsNotFound(err) || errors.Is(err, inputlimit.ErrTooLarge) { // such an image is never unpacked
 		return nil
 	}
 	if err != nil {
@@ -166,8 +168,8 @@ func (r *Runtime) layers(ctx context.Context, config imagespec.Descriptor, layer
 	if err := json.Unmarshal(blob, &whole); err != nil {
 		return nil //nolint:nilerr // not the configuration of an image: it has no layers
 	}
-	for n := range whole.RootFS.DiffIDs {
-		chain := identity.ChainID(slices.Clone(whole.RootFS.DiffIDs[:n+1])).String()
+	for _, id := range identity.ChainIDs(whole.RootFS.DiffIDs) {
+		chain := id.String()
 		if size, here := layers[chain]; here {
 			into["layer "+chain] = size
 		}

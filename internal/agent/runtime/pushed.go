@@ -457,7 +457,7 @@ func (w *manifestWalk) add(ctx context.Context, at imagespec.Descriptor) error {
 		return err
 	}
 	// containerd reads the whole blob, whatever size the manifest gives for it.
-	if err := pull.CheckDescription(imagespec.Descriptor{MediaType: at.MediaType, Size: info.Size}); err != nil {
+	if err := pull.CheckDescription(imagespec.Descriptor{MediaType: at.MediaType, Size: info.Size, Data: at.Data}); err != nil {
 		return err
 	}
 	w.result.Blobs = append(w.result.Blobs, &warrenv1.ImageBlob{Digest: at.Digest.String(), SizeBytes: uint64(info.Size)})

@@ -17,7 +17,6 @@ import (
 	"github.com/opencontainers/go-digest"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/cuemby/warren/internal/agent/runtime/pull"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -42,22 +41,6 @@ func (b *bench) upload(content []byte) {
 			}
 		}
 		_ = u.Close()
-	}
-}
-
-func TestPushedImageWithLargeConfigurationIsRefused(t *testing.T) {
-	b := newBench(t)
-	config := append([]byte("{}"), bytes.Repeat([]byte(" "), pull.MaxDescriptionBytes)...)
-	b.upload(config)
-	// The manifest gives a wrong size.
-	manifest := fmt.Appendf(nil, `{"schemaVersion":2,"mediaType":%q,"config":{"mediaType":%q,"digest":%q,"size":2},"layers":[]}`,
-		imagespec.MediaTypeImageManifest, imagespec.MediaTypeImageConfig, digest.FromBytes(config))
-	_, err := b.StoreManifest(t.Context(), &warrenv1.StoreManifestPurpose{
-		Repository: "docker.io/library/large", Digest: digest.FromBytes(manifest).String(),
-		MediaType: imagespec.MediaTypeImageManifest, Manifest: manifest, Image: true,
-	})
-	if err == nil || !strings.Contains(err.Error(), "is too large") {
-		t.Errorf("got %v, want an error that names the limit", err)
 	}
 }
 

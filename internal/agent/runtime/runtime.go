@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/containerd/containerd/v2/client"
+	contentproxy "github.com/containerd/containerd/v2/core/content/proxy"
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/containerd/errdefs"
@@ -141,10 +142,13 @@ func Open(ctx context.Context, o Options) (*Runtime, error) {
 	if err := os.MkdirAll(filepath.Join(o.StateDir, "containers"), 0o711); err != nil {
 		return nil, fmt.Errorf("open the container runtime: %w", err)
 	}
-	c, err := client.New(o.Address, client.WithDefaultNamespace(o.Namespace), client.WithDefaultRuntime(shim), client.WithDialOpts(dialOptions()))
+	descriptions := &descriptionStore{}
+	c, err := client.New(o.Address, client.WithDefaultNamespace(o.Namespace), client.WithDefaultRuntime(shim), client.WithDialOpts(dialOptions()),
+		client.WithServices(client.WithContentStore(descriptions)))
 	if err != nil {
 		return nil, fmt.Errorf("open the container runtime: connect to containerd at %s: %w", o.Address, err)
 	}
+	descriptions.Store = contentproxy.NewContentStore(c.Conn())
 	cgroups := cgroupVersion()
 	r := &Runtime{
 		options:       o,

@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -77,21 +78,19 @@ func inRoot(root string) opener {
 
 // lookUpUser looks up a user and groups in the files passwd and group.
 func lookUpUser(open opener, name string, groups []string) (ocispec.User, error) {
-	passwd, err := open("/etc/passwd")
+	passwd, err := readAccounts(open, "/etc/passwd")
 	if err != nil {
 		return ocispec.User{}, err
 	}
-	defer passwd.Close()
-	group, err := open("/etc/group")
+	group, err := readAccounts(open, "/etc/group")
 	if err != nil {
 		return ocispec.User{}, err
 	}
-	defer group.Close()
-	found, err := user.GetExecUser(name, nil, passwd, group)
+	found, err := user.GetExecUser(name, nil, bytes.NewReader(passwd), bytes.NewReader(group))
 	if err != nil {
 		return ocispec.User{}, fmt.Errorf("user: %q is not known in the image: %w; use a number, or a name in the image's /etc/passwd", name, err)
 	}
-	more, err := lookUpGroups(open, groups)
+	more, err := lookUpGroups(group, groups)
 	if err != nil {
 		return ocispec.User{}, err
 	}
@@ -99,27 +98,24 @@ func lookUpUser(open opener, name string, groups []string) (ocispec.User, error)
 	// The primary group is also the first supplementary group, as in Docker. Otherwise, a program
 	// could leave its primary group, and then open files whose mode denies access to members of
 	// this group (CVE-2023-25173).
+	added := map[int]bool{}
 	for _, id := range slices.Concat([]int{found.Gid}, found.Sgids, more) {
-		if !slices.Contains(result.Groups, uint32(id)) {
+		if !added[id] {
+			added[id] = true
 			result.Groups = append(result.Groups, uint32(id))
 		}
 	}
 	return result, nil
 }
 
-func lookUpGroups(open opener, groups []string) ([]int, error) {
+func lookUpGroups(file []byte, groups []string) ([]int, error) {
 	if len(groups) == 0 {
 		return nil, nil
 	}
 	if slices.Contains(groups, "") {
 		return nil, errors.New("groups: the name of a group is empty; use numbers, or names in the image's /etc/group")
 	}
-	file, err := open("/etc/group")
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	ids, err := user.GetAdditionalGroups(groups, file)
+	ids, err := user.GetAdditionalGroups(groups, bytes.NewReader(file))
 	if err != nil {
 		return nil, fmt.Errorf("groups: %w; use numbers, or names in the image's /etc/group", err)
 	}

@@ -18,8 +18,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cuemby/warren/internal/agent/workload"
+	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/logdriver"
 	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/templatelimit"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -211,6 +213,10 @@ func (s *Store) Write(ctx context.Context, a *warrenv1.Assignment, progress func
 	}
 }
 
+// maxTaskBytes limits the secrets and configs of one task together. Their files are in memory, and 256
+// short templates could fill 1 GiB.
+const maxTaskBytes = 64 << 20
+
 // write writes all files. If a value and its file are missing, write returns the name of the secret
 // or config.
 func (s *Store) write(a *warrenv1.Assignment) (files workload.Secrets, missing string, err error) {
@@ -219,7 +225,7 @@ func (s *Store) write(a *warrenv1.Assignment) (files workload.Secrets, missing s
 		return workload.Secrets{}, "", err
 	}
 	var env bytes.Buffer
-	values := map[*warrenv1.SecretUse][]byte{}
+	values, size := map[*warrenv1.SecretUse][]byte{}, 0
 	for i, u := range a.GetSpec().GetContainer().GetSecrets() {
 		path := filepath.Join(dir, strconv.Itoa(i))
 		value, err := s.valueFor(a, u)
@@ -232,6 +238,9 @@ func (s *Store) write(a *warrenv1.Assignment) (files workload.Secrets, missing s
 		}
 		if err != nil {
 			return workload.Secrets{}, "", err
+		}
+		if size += len(value); size > maxTaskBytes {
+			return workload.Secrets{}, "", inputlimit.TooLarge("the sum of the task's secrets and configs", maxTaskBytes)
 		}
 		// If the file is the node's only copy of the value, do not write it again: the value would be
 		// lost if the agent were killed meanwhile.
@@ -259,7 +268,17 @@ func (s *Store) write(a *warrenv1.Assignment) (files workload.Secrets, missing s
 		}
 	}
 	if options := logdriver.Options(a.GetSpec().GetLog().GetOptions()); len(options.Placeholders()) > 0 {
-		files.Log = options.Fill(func(p logdriver.Placeholder) string { return string(values[specs.LogSecret(a.GetSpec(), p)]) })
+		inserted := 0
+		files.Log = options.Fill(func(p logdriver.Placeholder) string {
+			value := values[specs.LogSecret(a.GetSpec(), p)]
+			if inserted += len(value); inserted > templatelimit.MaxResult {
+				return ""
+			}
+			return string(value)
+		})
+		if inserted > templatelimit.MaxResult {
+			return workload.Secrets{}, "", inputlimit.TooLarge("the sum of the secrets and configs in the log options", templatelimit.MaxResult)
+		}
 	}
 	return files, "", nil
 }

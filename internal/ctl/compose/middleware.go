@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/cuemby/warren/internal/ctl/specflags"
+	"github.com/cuemby/warren/internal/inputlimit"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -154,8 +155,9 @@ func (r *traefikRoute) middleware(labels traefikLabels, path string) error {
 // removes reports whether a regular expression with this replacement only removes the prefix from
 // paths, such as ^/app/(.*) with /$1.
 func removes(prefix, expression, replacement string) bool {
-	changed, err := regexp.Compile(expression)
-	return err == nil && prefix != "" && !slices.ContainsFunc([]string{"/", "/a.b", "/a/b/"}, func(rest string) bool {
+	changed, err := inputlimit.Regexp(expression)
+	const longest = 4096 // each $0 in the replacement repeats the prefix
+	return err == nil && prefix != "" && len(prefix)+len(replacement) <= longest && !slices.ContainsFunc([]string{"/", "/a.b", "/a/b/"}, func(rest string) bool {
 		return changed.ReplaceAllString(prefix+rest, replacement) != rest
 	})
 }

@@ -29,6 +29,9 @@ const (
 	mostFiles  = 200
 	// mostText limits all texts together, after aliases and variables are replaced.
 	mostText = 32 << 20
+	// mostMarks limits the characters in a file that can start a value. The parser of YAML creates all
+	// values before they can be counted, and needs 200 bytes for each.
+	mostMarks = 2 * mostValues
 )
 
 // reader reads the files of a stack, and collects what is wrong with them. compose-go reads the
@@ -319,6 +322,14 @@ func (r *reader) read(name, path, dir string, variables types.Mapping) *file {
 	text, err := r.text(path)
 	if err != nil {
 		r.problem(start, "%s", err)
+		return nil
+	}
+	marks := 0
+	for _, mark := range []string{",", ":", "- ", "-\n", "-\t", "?", "[", "{"} {
+		marks += strings.Count(text, mark)
+	}
+	if marks > mostMarks {
+		r.problem(start, "the file has too many values: the limit is %d commas, colons, dashes and brackets", mostMarks)
 		return nil
 	}
 	decoder := yaml.NewDecoder(strings.NewReader(text))

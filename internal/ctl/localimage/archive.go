@@ -64,6 +64,9 @@ func (f files) linked(links map[string]string) files {
 	return f
 }
 
+// maxWindow limits the memory that an archive in zstd can demand. The command zstd has the same limit.
+const maxWindow = 128 << 20
+
 // decompressed copies an archive to a temporary file, without its compression.
 func (s *scratch) decompressed(ctx context.Context, archive io.Reader) (*os.File, error) {
 	buffered := bufio.NewReaderSize(archive, 1<<20)
@@ -78,7 +81,7 @@ func (s *scratch) decompressed(ctx context.Context, archive io.Reader) (*os.File
 			return nil, err
 		}
 	case zstandard:
-		decoder, err := zstd.NewReader(buffered)
+		decoder, err := zstd.NewReader(buffered, zstd.WithDecoderMaxWindow(maxWindow))
 		if err != nil {
 			return nil, err
 		}

@@ -3,8 +3,10 @@ package output
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"regexp"
 	"strings"
 	"text/template"
@@ -13,16 +15,30 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/templatelimit"
 )
 
-// functions contains the functions that templates can call in addition to Go's own. They are the
-// same as in Docker.
-var functions = template.FuncMap{
-	"json":  toJSON,
-	"join":  strings.Join,
-	"split": strings.Split,
-	"lower": strings.ToLower,
-	"upper": strings.ToUpper,
+// functions returns the functions that templates can call in addition to Go's own, for one execution.
+// They are the same as in Docker.
+func functions() template.FuncMap {
+	work := &templatelimit.Work{Left: templatelimit.MaxWork, TooLarge: templatelimit.ErrTooMuchWork}
+	all := work.Functions()
+	maps.Copy(all, template.FuncMap{
+		"json": func(value any) (string, error) {
+			text, err := toJSON(value)
+			return text, errors.Join(err, work.Add(len(text)))
+		},
+		"join":  work.Join,
+		"split": work.Split,
+		"lower": work.Counted(strings.ToLower),
+		"upper": work.Counted(strings.ToUpper),
+	})
+	// The limited printf refuses columns that are wider than 99 characters.
+	all["printf"] = func(format string, values ...any) (string, error) {
+		text := fmt.Sprintf(format, values...)
+		return text, work.Add(len(text))
+	}
+	return all
 }
 
 // Template is the template of --format, for output that consists of several objects.
@@ -47,17 +63,18 @@ func (t *Template) Print(s Stream, data any) error {
 }
 
 func parse(format string) (*template.Template, error) {
-	t, err := template.New("format").Option("missingkey=error").Funcs(functions).Parse(format)
+	t, err := template.New("format").Option("missingkey=error").Funcs(functions()).Parse(format)
 	if err != nil {
 		return nil, failure.Usagef("--format: %w", err)
 	}
 	return t, nil
 }
 
-// execute executes a template and writes one line to w. w must be a buffer in memory, so that every
-// error comes from the template.
+// execute executes a template and writes one line to w.
 func execute(t *template.Template, w io.Writer, data any) error {
-	if err := t.Execute(w, data); err != nil {
+	// The result can be a whole object in JSON, which is larger than templatelimit.MaxResult.
+	line := templatelimit.Text{Limit: templatelimit.MaxWork, TooLarge: templatelimit.ErrTooMuchWork}
+	if err := t.Funcs(functions()).Execute(&line, data); err != nil {
 		// Go's error names internal Go types, so replace it.
 		unknown := regexp.MustCompile(`can't evaluate field (\w+) in type|map has no entry for key "(\w+)"`).FindStringSubmatch(err.Error())
 		if unknown != nil {
@@ -65,7 +82,7 @@ func execute(t *template.Template, w io.Writer, data any) error {
 		}
 		return failure.Usagef("--format: %w", err)
 	}
-	_, err := io.WriteString(w, "\n")
+	_, err := io.WriteString(w, line.String()+"\n")
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -29,7 +30,7 @@ func Environment(files, flags []string) ([]string, error) {
 func readEnvFiles(files []string) ([]string, error) {
 	var all []string
 	for _, file := range files {
-		content, err := os.ReadFile(file)
+		content, err := readEnvFile(file)
 		if err != nil {
 			return nil, fmt.Errorf("--env-file: %w", err)
 		}
@@ -72,4 +73,14 @@ func envLineProblem(line string) string {
 		return "is not UTF-8: convert the file"
 	}
 	return ""
+}
+
+// readEnvFile returns the content of a file, which may be as large as a request to the managers.
+func readEnvFile(path string) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return inputlimit.ReadAll(file, path, 4<<20)
 }

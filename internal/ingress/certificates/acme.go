@@ -22,6 +22,7 @@ import (
 	"github.com/mholt/acmez/v3"
 	"github.com/mholt/acmez/v3/acme"
 
+	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -62,10 +63,11 @@ func newACMEAuthority(m *Manager, directory string) *acmeAuthority {
 		ForceAttemptHTTP2:     true,
 		TLSClientConfig:       &tls.Config{MinVersion: tls.VersionTLS12},
 	}
+	limited := inputlimit.Transport{Next: transport, Server: "the certificate authority", Limit: 1 << 20}
 	return &acmeAuthority{m: m, directory: directory, client: &acme.Client{
 		Directory:  directory,
 		UserAgent:  "warren-ingress/" + version.Version,
-		HTTPClient: &http.Client{Transport: limits{transport}, Timeout: time.Minute},
+		HTTPClient: &http.Client{Transport: limits{limited}, Timeout: time.Minute},
 	}}
 }
 

@@ -24,6 +24,8 @@ func email(ctx context.Context, to *warrenv1.AlertEmail, password string, m mess
 	options := []mail.Option{mail.WithPort(port), mail.WithTimeout(sendTimeout), mail.WithTLSPolicy(mail.TLSOpportunistic)}
 	if port == tlsPort {
 		options = append(options, mail.WithSSL())
+	} else {
+		options = append(options, mail.WithDialContextFunc(dialSMTP))
 	}
 	if to.GetUser() != "" {
 		options = append(options, mail.WithTLSPolicy(mail.TLSMandatory), mail.WithSMTPAuth(mail.SMTPAuthAutoDiscover), mail.WithUsername(to.GetUser()), mail.WithPassword(password))

@@ -24,6 +24,10 @@ func limitAnonymous(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
+		if isCompressed(r) {
+			http.Error(w, "a caller without a certificate cannot compress its requests", http.StatusUnsupportedMediaType)
+			return
+		}
 		select {
 		case running <- struct{}{}:
 			defer func() { <-running }()

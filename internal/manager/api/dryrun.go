@@ -64,7 +64,11 @@ type plannedCall struct{ request, response []byte }
 
 // Receive implements connect.ServerStream.
 func (c *plannedCall) Receive(message any) error {
-	if err := proto.Unmarshal(c.request, message.(proto.Message)); err != nil { //nolint:forcetypeassert // all messages are
+	request := message.(proto.Message) //nolint:forcetypeassert // all messages are
+	if err := checkBinary(c.request, request); err != nil {
+		return refusal.InvalidField("request", err.Error())
+	}
+	if err := proto.Unmarshal(c.request, request); err != nil {
 		return refusal.InvalidField("request", "is not a request of this procedure: "+err.Error())
 	}
 	return nil

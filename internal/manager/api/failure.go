@@ -120,7 +120,7 @@ func withProblems(e *connect.Error, problems []reason.Problem) *connect.Error {
 		return e
 	}
 	broken := &validate.Violations{}
-	for _, p := range problems {
+	for _, p := range problems[:min(len(problems), reason.MaxProblems)] {
 		broken.Violations = append(broken.Violations, &validate.Violation{Field: fieldPath(p.Field), RuleId: new(p.Rule), Message: new(p.Message)})
 	}
 	if detail, err := connectproto.NewErrorDetail(broken); err == nil {

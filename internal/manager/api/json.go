@@ -17,7 +17,7 @@ import (
 func codecs() connecthttp.Option {
 	json := connectproto.NewJSONCodec()
 	json.UnmarshalOptions.DiscardUnknown = false
-	return connecthttp.WithCodecs(rpc.Binary, strictJSON{json})
+	return connecthttp.WithCodecs(countingCodec{rpc.Binary, checkBinary}, countingCodec{strictJSON{json}, checkJSON})
 }
 
 // strictJSON is the JSON codec of the API. Unlike Connect's default codec, it refuses unknown

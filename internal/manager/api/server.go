@@ -139,6 +139,7 @@ func New(o Options) (http.Handler, error) {
 	}
 	answers := []step{
 		o.Forwarder.Handler, // The leader answers, unless the call is about this manager.
+		limitRefused(rules), // A call that the role may not make is read only as far as the audit log needs.
 		auditLog.Handler,    // Requests in an unknown format are audited here, all other requests below.
 	}
 	// A call of the API then passes these steps, from top to bottom, before its handler.
@@ -309,7 +310,7 @@ func serve(server *connect.Server) http.Handler {
 	mux.Handle(grpchealth.NewHandler(grpchealth.NewStaticChecker(names...)))
 	reflection := connect.NewServer() // without the steps above
 	grpcreflect.Register(reflection, grpcreflect.WithNamer(grpcreflect.NamerFunc(func() []string { return names })))
-	connecthttp.Mount(mux, reflection)
+	connecthttp.Mount(mux, reflection, connecthttp.WithReadMaxBytes(maxAnonymousBytes)) // everybody may call it
 	return mux
 }
 
@@ -325,5 +326,5 @@ var newValidator = sync.OnceValues(func() (protovalidate.Validator, error) {
 	if err != nil {
 		return nil, fmt.Errorf("compile the validation rules of the API: %w", err)
 	}
-	return v, nil
+	return briefValidator{v}, nil
 })

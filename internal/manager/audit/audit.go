@@ -133,6 +133,7 @@ func (l *Log) Interceptor(next connect.ServerFunc) connect.ServerFunc {
 			// The call was refused before its request was read. The record also contains what the
 			// caller wanted to change.
 			_ = recorded.Receive(newRequest(spec))
+			recorded.unreadable = false // the record keeps the reason of the refusal
 		}
 		if unary && recorded.unreadable {
 			l.write(ctx, e, connect.CodeInvalidArgument.String(), unreadable)

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"net/http"
 	"net/url"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -38,6 +40,10 @@ const (
 	maxParts = 10_000
 	// maxPart is the maximum size of a part.
 	maxPart = 5 << 30
+	// maxAnswerBytes limits all answers but downloads. A page of a list names at most 1,000 files.
+	maxAnswerBytes = 2 << 20
+	// maxListBytes limits the memory for all pages of a list.
+	maxListBytes = 32 << 20
 	// abortTime limits the request that ends an incomplete upload.
 	abortTime = 3 * time.Second
 )
@@ -87,9 +93,13 @@ func newBucket(name, prefix string, settings *warrenv1.S3Settings, c specs.S3Cre
 	}
 	b := &bucket{transport: http.DefaultTransport.(*http.Transport).Clone(), name: name, folder: prefix}
 	b.transport.ResponseHeaderTimeout, b.transport.DisableCompression = answerTime, true
+	limited := inputlimit.Transport{
+		Next: b.transport, Server: "the S3 server", Limit: maxAnswerBytes,
+		Download: func(r *http.Request) bool { return r.Method == http.MethodGet && r.URL.RawQuery == "" },
+	}
 	b.client, err = minio.NewCore(endpoint.Host, &minio.Options{
 		Creds:  credentials.NewStaticV4(c.AccessKeyID, c.SecretAccessKey, c.SessionToken),
-		Secure: endpoint.Scheme == "https", Region: region, Transport: b.transport, MaxRetries: maxTries,
+		Secure: endpoint.Scheme == "https", Region: region, Transport: limited, MaxRetries: maxTries,
 		BucketLookupViaURL: func(url.URL, string) minio.BucketLookupType {
 			if b.hosted {
 				return minio.BucketLookupDNS
@@ -107,10 +117,27 @@ func newBucket(name, prefix string, settings *warrenv1.S3Settings, c specs.S3Cre
 // close implements target.
 func (b *bucket) close() { b.transport.CloseIdleConnections() }
 
+// objects iterates over the objects of the bucket. The last one has an error if the list is too long.
+func (b *bucket) objects(ctx context.Context, options minio.ListObjectsOptions) iter.Seq[minio.ObjectInfo] {
+	return func(yield func(minio.ObjectInfo) bool) {
+		const entryBytes = 64
+		size := 0
+		for o := range b.client.ListObjectsIter(ctx, b.name, options) {
+			if size += entryBytes + len(o.Key) + len(o.VersionID); size > maxListBytes {
+				yield(minio.ObjectInfo{Err: inputlimit.TooLarge("the list of files", maxListBytes)})
+				return
+			}
+			if !yield(o) {
+				return
+			}
+		}
+	}
+}
+
 // list implements target.
 func (b *bucket) list(ctx context.Context, prefix string) ([]file, error) {
 	var files []file
-	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.folder + prefix, Recursive: true}) {
+	for o := range b.objects(ctx, minio.ListObjectsOptions{Prefix: b.folder + prefix, Recursive: true}) {
 		if !b.hosted && slices.Contains(hostedOnly, minio.ToErrorResponse(o.Err).Code) {
 			b.hosted = true
 			return b.list(ctx, prefix)
@@ -343,7 +370,7 @@ var errHidden = errors.New("the bucket keeps deleted files as old versions, whic
 func (b *bucket) removeComplete(ctx context.Context, key string) error {
 	var versions []string
 	var refused error
-	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: key, Recursive: true, WithVersions: true}) {
+	for o := range b.objects(ctx, minio.ListObjectsOptions{Prefix: key, Recursive: true, WithVersions: true}) {
 		if refused = o.Err; refused != nil {
 			break
 		}

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/cuemby/warren/internal/caller"
+	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/specs"
@@ -58,7 +59,10 @@ type description struct {
 	}
 }
 
-var providerClient = &http.Client{Timeout: providerTimeout}
+var providerClient = &http.Client{
+	Timeout:   providerTimeout,
+	Transport: inputlimit.Transport{Next: http.DefaultTransport, Server: "the identity provider", Limit: 1 << 20},
+}
 
 func (p *provider) get(ctx context.Context, issuer string) (*description, error) {
 	if last := p.last.Load(); last != nil && last.issuer == issuer && time.Since(last.read) < descriptionLife {

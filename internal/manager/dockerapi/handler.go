@@ -15,11 +15,11 @@ import (
 	"strings"
 
 	"connectrpc.com/connect/v2"
-	"github.com/docker/go-units"
 
 	"github.com/cuemby/warren/internal/access"
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/inprocess"
+	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -287,11 +287,17 @@ func readJSON(r *http.Request, into any) error {
 	if role := caller.From(r.Context()).Role; role == warrenv1.Role_ROLE_ADMIN || role == warrenv1.Role_ROLE_OPERATOR || pki.IsStackUser(role) {
 		limit = maxBodyBytes
 	}
-	err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, limit)).Decode(into)
-	large := new(http.MaxBytesError)
+	var document json.RawMessage
+	err := json.NewDecoder(inputlimit.Reader(r.Body, "the request", limit)).Decode(&document)
+	if err == nil {
+		err = inputlimit.CheckJSON(document, "the request")
+	}
+	if err == nil {
+		err = json.Unmarshal(document, into)
+	}
 	switch {
-	case errors.As(err, &large):
-		return problem(http.StatusRequestEntityTooLarge, "the request is larger than %s", units.BytesSize(float64(limit)))
+	case errors.Is(err, inputlimit.ErrTooLarge):
+		return problem(http.StatusRequestEntityTooLarge, "%v", err)
 	case errors.Is(err, io.EOF):
 		return problem(http.StatusBadRequest, "got EOF while reading request body")
 	case err != nil:

@@ -23,9 +23,9 @@ func TestSizeOfRequestsIsLimited(t *testing.T) {
 		large string
 	}{
 		{warrenv1.Role_ROLE_VIEWER, maxReaderBytes / 2, ""},
-		{warrenv1.Role_ROLE_VIEWER, maxReaderBytes, "16KiB"},
-		{warrenv1.Role_ROLE_STACK_DEPLOYER, maxBodyBytes / 2, ""},
-		{warrenv1.Role_ROLE_ADMIN, maxBodyBytes, "2MiB"},
+		{warrenv1.Role_ROLE_VIEWER, maxReaderBytes, "16 KiB"},
+		{warrenv1.Role_ROLE_STACK_DEPLOYER, maxBodyBytes / 8, ""},
+		{warrenv1.Role_ROLE_ADMIN, maxBodyBytes, "2 MiB"},
 	} {
 		for _, path := range []string{"/services/create", "/containers/web/exec"} {
 			body := `{"TaskTemplate": {"ContainerSpec": {"Mounts": [{}` + strings.Repeat(",{}", c.bytes/3) + `]}}}`
@@ -33,7 +33,7 @@ func TestSizeOfRequestsIsLimited(t *testing.T) {
 			w := httptest.NewRecorder()
 			h.ServeHTTP(w, r)
 			got := strings.TrimSpace(w.Body.String())
-			if want := `{"message":"the request is larger than ` + c.large + `"}`; (w.Code == http.StatusRequestEntityTooLarge) != (c.large != "") || c.large != "" && got != want {
+			if want := `{"message":"the request is too large: the limit is ` + c.large + `"}`; (w.Code == http.StatusRequestEntityTooLarge) != (c.large != "") || c.large != "" && got != want {
 				t.Errorf("%d bytes from a %v to %s: got %d %s", len(body), c.role, path, w.Code, got)
 			}
 		}

@@ -18,6 +18,13 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
+// Limits for ContainerSpec.Hosts. Warren's spec repeats the address of a line for each of its names, so a
+// short line could become very large before the managers check it.
+const (
+	maxHosts        = 256
+	maxAddressBytes = 255
+)
+
 // fromDocker converts the spec of a service. It returns an error for a setting that Warren does not
 // have. The managers check everything else.
 func (n *names) fromDocker(s *swarm.ServiceSpec) (*warrenv1.ServiceSpec, error) {
@@ -182,6 +189,9 @@ func (n *names) taskFromDocker(from *swarm.TaskSpec) (*warrenv1.TaskSpec, error)
 	for _, line := range c.Hosts { // as in /etc/hosts
 		fields := strings.Fields(line)
 		for _, name := range fields[min(1, len(fields)):] {
+			if len(to.Hosts) == maxHosts || len(fields[0]) > maxAddressBytes {
+				return nil, problem(http.StatusBadRequest, "Hosts is too large: the limit is %d names, and %d bytes for an address", maxHosts, maxAddressBytes)
+			}
 			to.Hosts = append(to.Hosts, &warrenv1.HostEntry{Name: name, Address: fields[0]})
 		}
 	}

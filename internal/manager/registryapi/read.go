@@ -11,16 +11,22 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/distribution/reference"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/cuemby/warren/internal/access"
+	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
 // maxManifestBytes is the largest manifest that the managers accept.
 const maxManifestBytes = 4_000_000
+
+var rules = sync.OnceValue(access.NewRules)
 
 // ranges matches the ranges that clients use to continue an interrupted download.
 var ranges = regexp.MustCompile(`^bytes=([0-9]{1,18})-([0-9]{0,18})$`)
@@ -151,6 +157,10 @@ func (h *Handler) getManifest(w http.ResponseWriter, r *http.Request, t target) 
 
 // putManifest stores a manifest, whose blobs the client has pushed before: section "Pushing manifests".
 func (h *Handler) putManifest(w http.ResponseWriter, r *http.Request, t target) error {
+	// The call checks the rights too, but only after the manifest was read.
+	if err := rules().Check(caller.From(r.Context()), warrenv1connect.ImageServicePushManifestProcedure); err != nil {
+		return explain(err, codeManifest, codeManifest)
+	}
 	manifest, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxManifestBytes))
 	if large := new(http.MaxBytesError); errors.As(err, &large) {
 		return problem(http.StatusRequestEntityTooLarge, codeManifest, "the manifest is larger than %d MB", maxManifestBytes/1_000_000)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"strings"
+	"sync"
 
 	"github.com/cuemby/warren/internal/logdriver"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -54,16 +55,22 @@ func (u StackUser) logSenders(s state.Snapshot) iter.Seq[*warrenv1.ServiceSpec] 
 // the key contains a digest in its place that changes with the value.
 func receiverKey(s state.Snapshot, spec *warrenv1.ServiceSpec) string {
 	task := spec.GetTask()
+	digest := func(inputs []any) string { return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", inputs))) }
+	// What a template can read has up to 4 MiB, and the options can have thousands of placeholders.
+	readable := sync.OnceValue(func() string {
+		inputs := []any{spec.GetName(), spec.GetLabels(), task.GetContainer().GetEnv()}
+		for _, other := range task.GetContainer().GetSecrets() {
+			inputs = append(inputs, other.GetTarget(), other.GetEnv(), valueKey(s, other))
+		}
+		return digest(inputs)
+	})
 	options := logdriver.Options(task.GetLog().GetOptions()).Fill(func(p logdriver.Placeholder) string {
 		use := specs.LogSecret(task, p)
 		inputs := []any{valueKey(s, use)}
-		if s.Secret(SecretIDOf(use)).GetSpec().GetTemplate() { // add what a template can read
-			inputs = append(inputs, spec.GetName(), spec.GetLabels(), task.GetContainer().GetEnv())
-			for _, other := range task.GetContainer().GetSecrets() {
-				inputs = append(inputs, other.GetTarget(), other.GetEnv(), valueKey(s, other))
-			}
+		if s.Secret(SecretIDOf(use)).GetSpec().GetTemplate() {
+			inputs = append(inputs, readable())
 		}
-		return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", inputs)))
+		return digest(inputs)
 	})
 	receivers := logdriver.Receivers(task.GetLog().GetDriver(), options)
 	if len(receivers) == 0 {

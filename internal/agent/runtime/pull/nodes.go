@@ -14,6 +14,7 @@ import (
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/cuemby/warren/internal/agent/imageshare"
+	"github.com/cuemby/warren/internal/inputlimit"
 )
 
 // nodesResolver is a resolver that gets images from other nodes if possible, and else from the registry.
@@ -135,6 +136,9 @@ func describe(digest digest.Digest, manifest []byte) (imagespec.Descriptor, erro
 		MediaType string                 `json:"mediaType"`
 		Manifests []imagespec.Descriptor `json:"manifests"`
 		Config    *imagespec.Descriptor  `json:"config"`
+	}
+	if err := inputlimit.CheckJSON(manifest, Description); err != nil {
+		return imagespec.Descriptor{}, err
 	}
 	if err := json.Unmarshal(manifest, &content); err != nil {
 		return imagespec.Descriptor{}, err

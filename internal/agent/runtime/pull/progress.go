@@ -14,6 +14,8 @@ import (
 	"github.com/containerd/containerd/v2/core/remotes"
 	"github.com/containerd/errdefs"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/cuemby/warren/internal/inputlimit"
 )
 
 // meter counts the received bytes of a pull, and the total size of the missing layers.
@@ -39,13 +41,16 @@ func (m *meter) init(store content.InfoProvider, interval func() time.Duration, 
 // fetched. It adds the size of a missing layer to the total, and refuses manifests and
 // configurations that are too large. All sizes are from the manifest.
 func (m *meter) Handle(ctx context.Context, part imagespec.Descriptor) ([]imagespec.Descriptor, error) {
+	if err := CheckDescription(part); err != nil {
+		return nil, err
+	}
 	if !images.IsLayerType(part.MediaType) {
 		if images.IsIndexType(part.MediaType) {
 			m.mu.Lock()
 			m.index = part
 			m.mu.Unlock()
 		}
-		return nil, CheckDescription(part)
+		return nil, nil
 	}
 	if _, err := m.store.Info(ctx, part.Digest); errdefs.IsNotFound(err) {
 		m.mu.Lock()
@@ -71,13 +76,17 @@ func (m *meter) Index() imagespec.Descriptor {
 // have no limit.
 const MaxDescriptionBytes = 8 << 20
 
-// CheckDescription refuses a manifest or a configuration that is larger than MaxDescriptionBytes.
+// Description names a manifest or a configuration in errors.
+const Description = "the description of the image"
+
+// CheckDescription refuses a manifest or a configuration that is larger than MaxDescriptionBytes. It also
+// checks the copy of the content that a descriptor can contain.
 func CheckDescription(part imagespec.Descriptor) error {
 	described := images.IsManifestType(part.MediaType) || images.IsIndexType(part.MediaType) || images.IsConfigType(part.MediaType)
 	if described && part.Size > MaxDescriptionBytes {
-		return fmt.Errorf("the description of the image is too large: %d bytes of type %s, but at most %d are allowed", part.Size, part.MediaType, MaxDescriptionBytes)
+		return inputlimit.TooLarge(Description, MaxDescriptionBytes)
 	}
-	return nil
+	return inputlimit.CheckJSON(part.Data, Description)
 }
 
 // Received reports whether a part of the image has been received, at least partly.

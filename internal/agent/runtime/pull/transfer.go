@@ -13,6 +13,7 @@ import (
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 
 	"github.com/cuemby/warren/internal/agent/imageshare"
+	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/registries"
 )
 
@@ -119,7 +120,11 @@ func (t *Transfer) hostsOf(ctx context.Context, registry string) ([]docker.Regis
 		return hosts, nil
 	}
 	hosts, err := t.access.Hosts(ctx, registry, func(next http.RoundTripper) http.RoundTripper {
-		return &transport{next: next, limits: t.client.limits, watchdog: t.watchdog}
+		return inputlimit.Transport{
+			Next: &transport{next: next, limits: t.client.limits, watchdog: t.watchdog}, Server: "the registry's token service", Limit: 1 << 20,
+			// containerd sends this header in all requests for parts of images, and in none for tokens.
+			Download: func(r *http.Request) bool { return r.Header.Get("Accept") != "" },
+		}
 	})
 	if err != nil {
 		return nil, err

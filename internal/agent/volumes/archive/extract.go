@@ -131,29 +131,15 @@ type extractor struct {
 	written int // how much space was used since the free space was checked
 }
 
-// countingReader counts the bytes that were read.
-type countingReader struct {
-	io.Reader
-	count int64
-}
-
-// Read implements io.Reader.
-func (r *countingReader) Read(b []byte) (int, error) {
-	n, err := r.Reader.Read(b)
-	r.count += int64(n)
-	return n, err
-}
-
 func (x *extractor) all(ctx context.Context, from io.Reader) error {
-	in := &countingReader{Reader: from}
-	archive := tar.NewReader(in)
+	archive := filecopy.NewReader(from)
 	for {
-		before := in.count
+		before := archive.Offset()
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
 			// A complete archive ends with blocks of zeros. tar.Reader also accepts an archive
 			// without them, but such an archive may have been cut off after a file.
-			if in.count-before < blockBytes {
+			if archive.Offset()-before < blockBytes {
 				return invalidf("its end is missing")
 			}
 			break

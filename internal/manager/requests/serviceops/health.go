@@ -2,9 +2,9 @@ package serviceops
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 
+	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -33,7 +33,7 @@ func checkHTTP(p *warrenv1.HttpProbe) []reason.Problem {
 			broken = append(broken, reason.NewProblem("health.status", fmt.Sprintf("the range %s is empty: write %s-%s", part, high, low), inHealth("http", "status")...))
 		}
 	}
-	if _, err := regexp.Compile(p.GetBody()); err != nil {
+	if _, err := inputlimit.Regexp(p.GetBody()); err != nil {
 		broken = append(broken, reason.NewProblem("health.body", fmt.Sprintf("%v: write a regular expression in RE2 syntax, such as ^ok$", err), inHealth("http", "body")...))
 	}
 	if !p.GetTls() && p.GetTlsSkipVerify() {

@@ -1,0 +1,106 @@
+package runtime
+
+import (
+	"bytes"
+	"context"
+	"debug/elf"
+	"io"
+
+	"github.com/containerd/containerd/v2/core/content"
+	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/cuemby/warren/internal/agent/runtime/pull"
+	"github.com/cuemby/warren/internal/inputlimit"
+)
+
+// This file limits the memory for the parts of images that the agent reads.
+
+// descriptionStore is containerd's store of blobs, for code that reads manifests and configurations.
+// containerd's client reads the whole blob, whatever size and type a manifest gives for it. So all
+// blobs have the limits of descriptions here. OpenBlob reads layers without this store.
+type descriptionStore struct{ content.Store }
+
+// ReaderAt implements content.Provider. A large blob can be opened, because containerd's client also
+// does this to check that a layer exists.
+func (s *descriptionStore) ReaderAt(ctx context.Context, blob imagespec.Descriptor) (content.ReaderAt, error) {
+	reader, err := s.Store.ReaderAt(ctx, blob)
+	if err != nil {
+		return nil, err
+	}
+	return descriptionReader{reader}, nil
+}
+
+type descriptionReader struct{ content.ReaderAt }
+
+// Size implements content.ReaderAt. Callers allocate this many bytes before they read.
+func (r descriptionReader) Size() int64 { return min(r.ReaderAt.Size(), pull.MaxDescriptionBytes) }
+
+// ReadAt implements io.ReaderAt.
+func (r descriptionReader) ReadAt(p []byte, offset int64) (int, error) {
+	if r.ReaderAt.Size() > pull.MaxDescriptionBytes {
+		return 0, inputlimit.TooLarge(pull.Description, pull.MaxDescriptionBytes)
+	}
+	n, err := r.ReaderAt.ReadAt(p, offset)
+	if err := inputlimit.CheckJSON(p[:n], pull.Description); err != nil {
+		return 0, err
+	}
+	return n, err
+}
+
+// maxAccountBytes limits /etc/passwd and /etc/group. Docker has the same limit.
+const maxAccountBytes = 10 << 20
+
+// readAccounts returns the content of /etc/passwd or /etc/group. Each line, and each member of a
+// group, counts as a value.
+func readAccounts(open opener, path string) ([]byte, error) {
+	file, err := open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	what := "the container's " + path
+	text, err := inputlimit.ReadAll(file, what, maxAccountBytes)
+	if err == nil && bytes.Count(text, []byte("\n"))+bytes.Count(text, []byte(",")) > inputlimit.MaxValues {
+		return nil, inputlimit.TooMany(what)
+	}
+	return text, err
+}
+
+// maxProgramHeaders is the kernel's limit for the program headers of an ELF file together, in bytes
+// (load_elf_phdrs in fs/binfmt_elf.c).
+const maxProgramHeaders = 64 << 10
+
+// withoutSections is an ELF file that seems to have no sections. The kernel ignores them too. Package
+// elf would read and decompress their names, without a limit.
+type withoutSections struct {
+	file   io.ReaderAt
+	header []byte
+}
+
+// openELF reads the program headers of an ELF file. The parameter `start` contains the first bytes
+// of the file.
+func openELF(file io.ReaderAt, start []byte) (*elf.File, error) {
+	header := make([]byte, 64)
+	copy(header, start)
+	// Clear e_shoff, and e_shnum with e_shstrndx: see elf(5).
+	if elf.Class(header[elf.EI_CLASS]) == elf.ELFCLASS64 {
+		clear(header[40:48])
+		clear(header[60:64])
+	} else {
+		clear(header[32:36])
+		clear(header[48:52])
+	}
+	return elf.NewFile(withoutSections{file, header})
+}
+
+// ReadAt implements io.ReaderAt.
+func (w withoutSections) ReadAt(p []byte, offset int64) (int, error) {
+	if len(p) > maxProgramHeaders {
+		return 0, inputlimit.TooLarge("the list of program headers", maxProgramHeaders)
+	}
+	n, err := w.file.ReadAt(p, offset)
+	if offset >= 0 && offset < int64(len(w.header)) {
+		copy(p[:n], w.header[offset:])
+	}
+	return n, err
+}

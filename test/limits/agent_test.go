@@ -1,0 +1,112 @@
+package limits_test
+
+import (
+	"archive/tar"
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cuemby/warren/internal/agent/runtime/pull"
+	"github.com/cuemby/warren/internal/agent/secrets"
+	"github.com/cuemby/warren/internal/agent/volumes/archive"
+	"github.com/cuemby/warren/internal/filecopy"
+	"github.com/cuemby/warren/internal/logfilter"
+	"github.com/cuemby/warren/internal/registries"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// startTask writes the files of a task that has the config "large" of 1 MB, and `uses` files from a
+// template.
+func startTask(t *testing.T, template string, uses int, logOptions map[string]string) error {
+	container := &warrenv1.ContainerSpec{}
+	use := func(name, target string) {
+		container.Secrets = append(container.Secrets, &warrenv1.SecretUse{
+			Kind: warrenv1.SecretKind_SECRET_KIND_CONFIG, Name: name, Target: target, Version: 1,
+			Uid: uint32(os.Getuid()), Gid: uint32(os.Getgid()),
+		})
+	}
+	use("large", "/large")
+	for i := range uses {
+		use("template", fmt.Sprint("/", i))
+	}
+	a := &warrenv1.Assignment{
+		Task: &warrenv1.Task{Meta: &warrenv1.Meta{Id: "t1"}},
+		Spec: &warrenv1.TaskSpec{Container: container, Log: &warrenv1.LogOptions{Options: logOptions}},
+	}
+	store := secrets.New(secrets.Options{Dir: t.TempDir(), NodeID: func() string { return "n1" }, OnDisk: true})
+	store.Receive(&warrenv1.SecretValues{Values: []*warrenv1.SecretValue{
+		{Id: "config/large", Version: 1, Value: make([]byte, 1_000_000)},
+		{Id: "config/template", Version: 1, Value: []byte(template), Template: true},
+	}})
+	_, err := store.Write(t.Context(), a, func(waits string) { t.Fatal(waits) })
+	return err
+}
+
+// folders returns an archive of 1,000 folders with 1 MB of metadata each.
+func folders(t *testing.T) io.Reader {
+	from, to := io.Pipe()
+	t.Cleanup(func() { from.Close() })
+	go func() {
+		w, records := tar.NewWriter(to), map[string]string{"comment": strings.Repeat("x", 1_000_000)}
+		for i := range 1000 {
+			w.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: fmt.Sprint(i), Mode: 0o700, PAXRecords: records, Uid: os.Getuid(), Gid: os.Getgid()})
+		}
+		to.CloseWithError(w.Close())
+	}()
+	return from
+}
+
+// largeWindow is a frame of zstd that demands a window of 256 MiB for one byte (RFC 8878, section 3.1.1).
+var largeWindow = []byte{0x28, 0xb5, 0x2f, 0xfd, 0, 18 << 3, 1<<3 | 1, 0, 0, 'x'}
+
+func TestInputOfAgent(t *testing.T) {
+	const large = `{{config "large"}}`
+	refuseAll(t, []input{
+		{"result of a template", "the limit is 4 MiB", func(t *testing.T) error { return startTask(t, strings.Repeat(large, 1000), 1, nil) }},
+		{"variables of a template", "the limit is 32 MiB", func(t *testing.T) error {
+			return startTask(t, strings.Repeat(`{{$a := config "large"}}`, 1000), 1, nil)
+		}},
+		{"many templates", "the limit is 64 MiB", func(t *testing.T) error { return startTask(t, strings.Repeat(large, 4), 255, nil) }},
+		{"configs in log options", "the limit is 4 MiB", func(t *testing.T) error {
+			return startTask(t, "", 0, map[string]string{"splunk-token": strings.Repeat(large, 900)})
+		}},
+		{"pattern for logs", "the limit is 20,000 characters", func(*testing.T) error {
+			_, err := logfilter.New(&warrenv1.LogSelection{Grep: "(" + strings.Repeat("x", 200) + "){1000}"})
+			return err
+		}},
+		{"folders of a restored volume", "the limit is 32 MiB", func(t *testing.T) error {
+			_, err := archive.Extract(t.Context(), t.TempDir(), folders(t), false)
+			return err
+		}},
+		{"window of a restored volume", "window size exceeded", func(t *testing.T) error {
+			_, err := archive.Extract(t.Context(), t.TempDir(), bytes.NewReader(largeWindow), false)
+			return err
+		}},
+		{"folders of a copy", "the limit is 32 MiB", func(t *testing.T) error {
+			to := must(filecopy.FindDestination(filecopy.Local, t.TempDir()))
+			defer to.Close()
+			_, err := filecopy.Receive(t.Context(), folders(t), to, filecopy.Options{})
+			return err
+		}},
+		{"endless token of a registry", "the limit is 1 MiB", func(t *testing.T) error {
+			host := serve(t, func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/token" {
+					writeEndlessly(w, `{"token": "`)
+					return
+				}
+				w.Header().Set("Www-Authenticate", `Bearer realm="http://`+r.Host+`/token",service="test"`)
+				w.WriteHeader(http.StatusUnauthorized)
+			})
+			client := pull.New(registries.Access{Insecure: must(registries.ParseInsecure([]string{host}))}, nil)
+			ctx, transfer := client.Begin(t.Context(), nil, func() time.Duration { return time.Hour }, func(string) {})
+			defer transfer.End()
+			_, _, err := transfer.Resolver(ctx).Resolve(ctx, host+"/app:1")
+			return err
+		}},
+	})
+}
