@@ -72,7 +72,7 @@ func refuse(code connect.Code, format string, args ...any) error {
 func remedy(why error) string {
 	switch {
 	case errors.Is(why, pki.ErrExpired):
-		return "if a machine does not get a new certificate within a minute, run `warrenctl cluster leave --force` on it and join again; a user needs a new context from an administrator, who runs `warrenctl user create`"
+		return "if a machine does not get a new certificate within a minute, run `warrenctl cluster leave --agent --force` (or --manager) on it and join again; a user needs a new context from an administrator, who runs `warrenctl user create`"
 	case errors.Is(why, pki.ErrNotYetValid):
 		return "set the clocks of both machines, for example with NTP"
 	case errors.Is(why, pki.ErrForeign):

@@ -43,7 +43,7 @@ func TestAccessRefusalMessages(t *testing.T) {
 		{caller.Caller{Role: anonymous}, warrenv1connect.NodeServiceListNodesProcedure, connect.CodeUnauthenticated, "warrenctl user create"},
 		{caller.Caller{Role: anonymous}, warrenv1connect.MembershipServiceJoinProcedure, 0, ""},
 		{caller.Caller{Role: agent, Name: "n1"}, warrenv1connect.MembershipServiceJoinProcedure, 0, ""},
-		{caller.Caller{Role: anonymous, Refused: fmt.Errorf("%w: yesterday", pki.ErrExpired)}, warrenv1connect.NodeServiceListNodesProcedure, connect.CodeUnauthenticated, "warrenctl cluster leave --force"},
+		{caller.Caller{Role: anonymous, Refused: fmt.Errorf("%w: yesterday", pki.ErrExpired)}, warrenv1connect.NodeServiceListNodesProcedure, connect.CodeUnauthenticated, "warrenctl cluster leave --agent --force"},
 		{caller.Caller{Role: anonymous, Refused: pki.ErrNotYetValid}, warrenv1connect.NodeServiceListNodesProcedure, connect.CodeUnauthenticated, "NTP"},
 		{caller.Caller{Role: anonymous, Refused: pki.ErrForeign}, warrenv1connect.NodeServiceListNodesProcedure, connect.CodeUnauthenticated, "another cluster"},
 		{caller.Caller{Role: anonymous, Refused: errors.New("user bob is nobody")}, warrenv1connect.NodeServiceListNodesProcedure, connect.CodeUnauthenticated, "join the group warren"},

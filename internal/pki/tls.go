@@ -154,7 +154,7 @@ func (c *Credentials) verifyManager(chain []*x509.Certificate, now time.Time) er
 func answered(why error) string {
 	switch {
 	case errors.Is(why, ErrForeign):
-		return ": check the address; a machine that was away while the cluster's CA was replaced must leave (`warrenctl cluster leave --force`) and join again; a user needs a new context"
+		return ": check the address; a machine that was away while the cluster's CA was replaced must leave (`warrenctl cluster leave --all --force`) and join again; a user needs a new context"
 	case errors.Is(why, ErrExpired):
 		return ": set this machine's clock if it is wrong; else see the manager's log for why it did not renew its certificate"
 	}

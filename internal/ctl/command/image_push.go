@@ -89,6 +89,8 @@ func pushedLine(name string, r *imagepush.Result) string {
 		return fmt.Sprintf("image %s unchanged", name)
 	case r.Sent == 0:
 		return fmt.Sprintf("image %s pushed: the cluster had all of its layers", name)
+	case r.Sent > r.Size: // an upload that was interrupted is sent again
+		return fmt.Sprintf("image %s pushed: %s sent", name, view.Memory(r.Sent))
 	}
 	return fmt.Sprintf("image %s pushed: %s of %s sent", name, view.Memory(r.Sent), view.Memory(r.Size))
 }

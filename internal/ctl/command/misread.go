@@ -12,6 +12,12 @@ import (
 	"github.com/cuemby/warren/internal/ctl/failure"
 )
 
+// otherWays names Warren's way for commands that users know from Docker, and that Warren does not have.
+var otherWays = map[string]string{
+	"node promote": "to make a machine a manager, run `warrenctl machine add --manager root@HOST`",
+	"node demote":  "to remove the manager of a machine, run `warrenctl cluster leave --manager` there",
+}
+
 // Reword replaces an error of the command-line parser with a clearer one.
 func Reword(err error) error {
 	var wrong *kong.ParseError
@@ -24,6 +30,9 @@ func Reword(err error) error {
 	}
 	word, unexpected := strings.CutPrefix(said, "unexpected argument ")
 	if at := reached(wrong.Context); unexpected && at != nil && len(at.Children) > 0 {
+		if hint := otherWays[at.Name+" "+word]; hint != "" {
+			return fmt.Errorf("%s has no command %s: %s", at.Name, word, hint)
+		}
 		if plain, hint, hinted := strings.Cut(word, ", did you mean "); hinted {
 			return fmt.Errorf("%s has no command %s, did you mean %s", at.Name, plain, hint)
 		}

@@ -170,7 +170,7 @@ func (h *lockedManager) GetManager(context.Context, *warrenv1.GetManagerRequest)
 // because a locked manager cannot notify the other managers.
 func (h *lockedManager) LeaveManager(ctx context.Context, req *warrenv1.LeaveManagerRequest) (*warrenv1.LeaveManagerResponse, error) {
 	if !req.GetForce() {
-		return nil, refusal.Errorf(refusal.NotPossibleNow, "%v first. If the unlock key is lost, run `warrenctl cluster leave --force` on its machine, "+
+		return nil, refusal.Errorf(refusal.NotPossibleNow, "%v first. If the unlock key is lost, run `warrenctl cluster leave --manager --force` on its machine, "+
 			"and `warrenctl manager rm` on another manager", ErrLocked)
 	}
 	if err := h.o.Forget(); err != nil {

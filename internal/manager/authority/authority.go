@@ -39,10 +39,11 @@ var (
 	ErrSignedOut = errors.New("your role or the identity provider has changed: sign in again")
 	// ErrExpiredRefused is returned to a node whose certificate has expired, if the cluster does
 	// not renew such certificates.
-	ErrExpiredRefused = errors.New("the certificate has expired, and this cluster does not renew expired certificates: run `warrenctl cluster leave --force` on this machine and join again, " +
+	ErrExpiredRefused = errors.New("the certificate has expired, and this cluster does not renew expired certificates: run `warrenctl cluster leave --agent --force` on this machine and join again, " +
 		"or run `warrenctl cluster update --expired-nodes renew` on a manager's machine")
 	// ErrRemoved is returned if a member has been removed from the cluster.
-	ErrRemoved = errors.New("this machine was removed from the cluster: run `warrenctl cluster leave --force` on it, then join again")
+	ErrRemoved = errors.New("this machine was removed from the cluster: run `warrenctl cluster leave --agent --force` on it " +
+		"(for a manager: --manager instead of --agent), then join again")
 )
 
 // DefaultLife is the lifetime of certificates if the cluster's spec does not set it.

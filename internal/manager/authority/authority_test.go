@@ -192,7 +192,7 @@ func TestJoinRefusesInvalidTokenOrRequest(t *testing.T) {
 		}
 		c.write(func(tr *state.Transaction, s state.Snapshot) { Remove(tr, s, name, now) })
 		_, err = c.Join(t.Context(), good, request(t, key, now), now)
-		says(t, err, ErrRemoved, "`warrenctl cluster leave --force`", "join again")
+		says(t, err, ErrRemoved, "`warrenctl cluster leave --agent --force`", "join again")
 		_, err = c.Renew(agent, name, request(t, key, now), now)
 		says(t, err, ErrRemoved)
 	})

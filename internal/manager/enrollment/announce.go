@@ -136,7 +136,7 @@ func (e *Enrollment) announce(ctx context.Context) error {
 		}
 		switch code := connect.CodeOf(err); {
 		case code == connect.CodeUnauthenticated && now.LeaderID == "" && e.problem.set(err):
-			e.o.Logger.Warn("the other managers refuse this manager: if they still do in a minute, run `warrenctl cluster leave --force` on this machine, and let the manager join again", "error", err)
+			e.o.Logger.Warn("the other managers refuse this manager: if they still do in a minute, run `warrenctl cluster leave --manager --force` on this machine, and let the manager join again", "error", err)
 		case code == connect.CodeFailedPrecondition && e.problem.set(err):
 			e.o.Logger.Warn("the other managers refuse this manager", "error", err) // the error says what to do
 		}

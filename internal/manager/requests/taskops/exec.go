@@ -72,6 +72,10 @@ func (h *ExecHandler) open(ctx context.Context, t *warrenv1.Task, ask *warrenv1.
 	if err := requests.CheckEntry(ctx, s, t, ask); err != nil {
 		return nil, err
 	}
+	if t.GetNodeId() == "" {
+		name := requests.TaskName(s, t)
+		return nil, refusal.NotPossible("task %s does not run yet, because it has no node: `warrenctl why task %[1]s` shows the reason", name)
+	}
 	node := s.Node(t.GetNodeId())
 	if problem := requests.NotReady(node); problem != "" {
 		return nil, refusal.Errorf(refusal.Away, "the task runs on %s, which cannot be reached now: %s", requests.NodeName(node), problem)
