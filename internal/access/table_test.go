@@ -51,7 +51,7 @@ var tableRows = []tableRow{
 	{"list volumes, networks and routes, check the network",
 		"ListVolumes GetVolume ListNetworks GetNetwork CheckNetwork ListRoutes"},
 	{"create, back up, restore, move and remove volumes",
-		"CreateVolume AdoptVolume DeleteVolume PruneVolumes BackUpVolume RestoreVolume MoveVolume"},
+		"CreateVolume AdoptVolume DeleteVolume PruneVolumes BackUpVolume RestoreVolume RestoreLatestBackup MoveVolume"},
 	{"create and remove networks", "CreateNetwork DeleteNetwork"},
 	{"move routes, renew their certificates", "MoveRoute RenewCertificate"},
 	{"see nodes, usage, events, the dashboard and the cluster's settings",

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/api"
 	"github.com/cuemby/warren/internal/manager/authority"
+	"github.com/cuemby/warren/internal/manager/backupruns"
 	"github.com/cuemby/warren/internal/manager/consensus"
 	"github.com/cuemby/warren/internal/manager/dispatch"
 	"github.com/cuemby/warren/internal/manager/dockerapi"
@@ -129,6 +130,7 @@ func (m *Manager) newHandler() (handler http.Handler, err error) {
 		NewerImages: m.newerImages,
 		HeldImages:  m.dispatcher.HeldImages,
 		ImageCauses: m.dispatcher.ImageCauses,
+		Backups:     backupruns.Reader{Worker: m.newBackups(), Remote: m.enrollment.ReadBackupFile},
 		Exchange:    m.exchange,
 		Credentials: m.credentials,
 		Lock:        m.lock,

@@ -1,6 +1,7 @@
 package reason
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 
@@ -28,9 +29,16 @@ func placement(p *warrenv1.PlacementReason) string {
 	return "no node fits: " + plural(int64(p.GetNodes()), "node") + ": " + strings.Join(parts, ", ")
 }
 
+// Superseded is the second value of a refusal by NODE_FILTER_VOLUME if a restore has replaced the
+// node's copy of the volume.
+const Superseded = "superseded"
+
 // home returns a text that explains why a task waits for the node that has its data.
 func home(p *warrenv1.PlacementReason, r *warrenv1.RefusedNodes) string {
 	if r.GetFilter() == warrenv1.NodeFilter_NODE_FILTER_VOLUME {
+		if slices.Contains(r.GetValues()[min(1, len(r.GetValues())):], Superseded) {
+			return "waits until the old copy of volume " + p.GetVolume() + " on node " + p.GetNode() + " is deleted, which a restore has replaced"
+		}
 		if len(r.GetValues()) > 1 { // what a command does with the volume
 			return "waits for the end of the " + r.GetValues()[1] + " of volume " + p.GetVolume() + " on node " + p.GetNode()
 		}

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -125,3 +126,18 @@ func Tail(text string, limit int) string {
 }
 
 func valid(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
+
+// Age returns a duration in its largest unit that is exact enough for people: "90 seconds", "3 hours".
+func Age(d time.Duration) string {
+	const day = 24 * time.Hour
+	unit, name := time.Second, "second"
+	switch {
+	case d >= 2*day:
+		unit, name = day, "day"
+	case d >= 2*time.Hour:
+		unit, name = time.Hour, "hour"
+	case d >= 2*time.Minute:
+		unit, name = time.Minute, "minute"
+	}
+	return Plural(int(max(d, 0).Round(unit)/unit), name)
+}

@@ -54,7 +54,8 @@ func (s *Session) nextToMove(ctx context.Context, leaving, stays map[string]bool
 		for _, c := range e.GetCopies() {
 			// A copy that the node has not stored has no data, for example because the node cannot pull
 			// the image of its first task. The next task creates the volume on another node.
-			if leaving[c.GetCopy().GetNodeId()] && c.GetCopy().GetStored() && !c.GetCopy().GetDeleting() && !stays[c.GetCopy().GetMeta().GetId()] {
+			if leaving[c.GetCopy().GetNodeId()] && c.GetCopy().GetStored() && !c.GetCopy().GetDeleting() &&
+				!c.GetCopy().GetSuperseded() && !stays[c.GetCopy().GetMeta().GetId()] {
 				return e.GetVolume().GetSpec().GetName(), c, nil
 			}
 		}

@@ -134,7 +134,7 @@ func lastIngress(leaving []*warrenv1.Node, all []*warrenv1.NodeEntry) bool {
 func storedOn(node *warrenv1.Node, volumes []*warrenv1.VolumeEntry) (names []string) {
 	for _, e := range volumes {
 		for _, c := range e.GetCopies() {
-			if c := c.GetCopy(); c.GetNodeId() == node.GetMeta().GetId() && c.GetStored() && !c.GetDeleting() {
+			if c := c.GetCopy(); c.GetNodeId() == node.GetMeta().GetId() && c.GetStored() && !c.GetDeleting() && !c.GetSuperseded() {
 				names = append(names, c.GetVolumeName())
 			}
 		}

@@ -396,6 +396,7 @@ func (c *NodeRm) Run(ctx context.Context, s *Session) error {
 		if err != nil {
 			return err
 		}
+		s.warn(res.GetWarnings())
 		return s.print(res.GetNode().GetFacts().GetHostname())
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/view"
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -26,12 +27,13 @@ type System struct {
 
 // SystemInfo is the command `system info`.
 type SystemInfo struct {
+	Check  bool   `help:"End with exit code 1 if a manager, a node, a volume or a service is degraded, down or failed."`
 	Output string `short:"o" enum:"text,json,yaml" default:"text" help:"Output format: text, json or yaml." placeholder:"FORM"`
 }
 
 // Help returns the text below the usage line.
 func (SystemInfo) Help() string {
-	return "Shows versions, managers and quorum, nodes, services, tasks, reserved resources, address ranges and the CA. It warns about an even number of managers, no tolerance for a lost manager, " +
+	return "Shows versions, managers and quorum, nodes, services, tasks, reserved resources, address ranges, the CA, and everything that is degraded or down. It warns about an even number of managers, no tolerance for a lost manager, " +
 		"different versions, nodes that are not ready, and certificates that expire or were not renewed."
 }
 
@@ -42,9 +44,13 @@ func (c *SystemInfo) Run(ctx context.Context, s *Session) error {
 		return err
 	}
 	if c.Output != "text" {
-		return output.Value(s.Out, c.Output, info)
+		err = output.Value(s.Out, c.Output, info)
+	} else {
+		_, err = fmt.Fprint(s.Out, info)
 	}
-	_, err = fmt.Fprint(s.Out, info)
+	if err == nil && c.Check && len(info.Problems) > 0 {
+		return fmt.Errorf("the cluster has %s", texts.Plural(len(info.Problems), "problem"))
+	}
 	return err
 }
 
@@ -59,6 +65,9 @@ func (s *Session) system(ctx context.Context) (view.System, error) {
 		return view.System{}, err
 	}
 	if f.Services, err = s.ListServices(ctx); err != nil {
+		return view.System{}, err
+	}
+	if f.Volumes, err = s.ListVolumes(ctx, false); err != nil {
 		return view.System{}, err
 	}
 	if f.Schedules, err = schedules.all(ctx, s); err != nil {

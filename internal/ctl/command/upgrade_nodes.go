@@ -150,6 +150,6 @@ func (u *upgrade) explain(ctx context.Context, t *upgradeTarget, task string) {
 	if res, err := u.Explain.Explain(ctx, ask); err == nil { // the upgrade's own error is printed anyway
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		u.explanations = append(u.explanations, view.Explanation(u.Err, res, u.Now()))
+		u.explanations = append(u.explanations, view.Explanation(u.Err, res, 0, u.Now()))
 	}
 }

@@ -120,24 +120,34 @@ func (c *VolumeBackup) receive(ctx context.Context, s *Session, w io.Writer) (fi
 
 // VolumeRestore is the command `volume restore`.
 type VolumeRestore struct {
-	Replace bool   `help:"Replace all files of a volume that is not empty."`
+	Replace bool   `help:"Replace all files of a volume that is not empty. If its node is down, another node receives the files."`
+	Latest  bool   `help:"Restore the newest backup that a schedule has written, and wait until the volume's services run."`
+	Detach  bool   `short:"d" help:"With --latest: do not wait for the services."`
 	Stop    bool   `help:"Stop the tasks that use the volume until it is restored."`
 	Node    string `short:"n" complete:"node" help:"Node that receives the files (default: the node that has the volume, or the node with the most free space)." placeholder:"NODE"`
 	AddCopy bool   `help:"If only other nodes have the volume, give the node of --node a copy of its own. For services with a task on each node."`
 	Volume  string `arg:"" name:"volume" complete:"volume" help:"Name; the volume is created if it does not exist."`
-	File    string `arg:"" help:"Tar archive, which may be compressed with zstd or gzip, and encrypted; - for standard input."`
+	File    string `arg:"" optional:"" help:"Tar archive, which may be compressed with zstd or gzip, and encrypted; - for standard input. Not needed with --latest."`
 	passphraseFile
 }
 
 // Help returns the text below the usage line.
 func (VolumeRestore) Help() string {
 	return "The volume changes only when the whole archive has arrived. If the command fails or is interrupted, the volume keeps its files.\n\n" +
-		"Examples:\n\n    warrenctl volume restore --stop --replace pgdata pgdata.tar.zst\n\n" +
+		"Examples:\n\n    warrenctl volume restore pgdata --latest --replace\n\n    warrenctl volume restore --stop --replace pgdata pgdata.tar.zst\n\n" +
 		"    docker run --rm -v pgdata:/data busybox tar c -C /data . | warrenctl volume restore pgdata -"
 }
 
 // Run runs the command.
 func (c *VolumeRestore) Run(ctx context.Context, s *Session) error {
+	switch {
+	case c.Latest == (c.File != ""):
+		return failure.Usagef("name either a file or --latest")
+	case c.Latest && c.PassphraseFile != "":
+		return failure.Usagef("--latest needs no --passphrase-file: the managers have the passphrase of the schedule")
+	case c.Latest:
+		return c.restoreLatest(ctx, s)
+	}
 	in, size, err := openBackup(s, c.File)
 	if err != nil {
 		return err
@@ -164,13 +174,24 @@ func (c *VolumeRestore) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	return s.print(fmt.Sprintf("Restored volume %s on node %s: %s, %s", c.Volume, res.GetNode(), texts.Plural(uint64(res.GetFiles()), "file"), view.Memory(res.GetSizeBytes()))) //nolint:gosec // a count
+	return c.report(s, res)
+}
+
+func (c *VolumeRestore) start() *warrenv1.RestoreVolumeStart {
+	return &warrenv1.RestoreVolumeStart{Name: c.Volume, Node: c.Node, Replace: c.Replace, Stop: c.Stop, AddCopy: c.AddCopy}
+}
+
+// report prints the result of a restore.
+func (c *VolumeRestore) report(s *Session, res *warrenv1.RestoreVolumeResponse) error {
+	defer s.warn(res.GetWarnings())
+	files := texts.Plural(int(res.GetFiles()), "file")
+	return s.print(fmt.Sprintf("Restored volume %s on node %s: %s, %s", c.Volume, res.GetNode(), files, view.Memory(res.GetSizeBytes())))
 }
 
 // send sends an archive. If the manager ends the call early, send returns no error: the manager's
 // answer contains the reason.
 func (c *VolumeRestore) send(stream warrenv1connect.VolumeServiceRestoreVolumeClientStream, from io.Reader) error {
-	err := stream.Send(&warrenv1.RestoreVolumeRequest{Start: &warrenv1.RestoreVolumeStart{Name: c.Volume, Node: c.Node, Replace: c.Replace, Stop: c.Stop, AddCopy: c.AddCopy}})
+	err := stream.Send(&warrenv1.RestoreVolumeRequest{Start: c.start()})
 	part := make([]byte, pieceBytes)
 	for err == nil {
 		n, ended := io.ReadFull(from, part)

@@ -6,6 +6,8 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/view"
+	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -15,19 +17,26 @@ type Why struct {
 	Task     WhyTask     `cmd:"" help:"Explain why a task is not in its desired state."`
 	Node     WhyNode     `cmd:"" help:"Explain why a node is not in its desired state."`
 	Schedule WhySchedule `cmd:"" help:"Explain why runs of a schedule have failed or were skipped."`
-	Any      WhyAny      `cmd:"" default:"withargs" hidden:"" help:"Explain the service, task, node or schedule of this name."`
+	Stack    WhyStack    `cmd:"" help:"Explain which services of a stack do not work."`
+	Volume   WhyVolume   `cmd:"" help:"Explain why the data of a volume is not available."`
+	Any      WhyAny      `cmd:"" default:"withargs" hidden:"" help:"Explain the object of this name."`
 }
 
 // Help returns the text below the usage line.
 func (Why) Help() string {
-	return "Shows the desired and the actual state, the causes of a difference with remedies, and what happened. Without a type, the command looks for a service with this name, then for a task, a node and a schedule.\n\n" +
-		"Examples:\n\n    warrenctl why web\n    warrenctl why task web.3 -o json\n    warrenctl why node n2"
+	return "Shows the desired and the actual state, the causes of a difference with remedies, and what happened. Without a type, the command looks for a service with this name, then for a task, a node, a schedule, a stack and a volume.\n\n" +
+		"Examples:\n\n    warrenctl why web\n    warrenctl why task web.3 -o json\n    warrenctl why node n2\n    warrenctl why stack shop --check"
 }
 
 // explain contains the flags that all `why` commands share.
 type explain struct {
 	Output string `short:"o" enum:"text,json,yaml" default:"text" help:"Output format: text, json or yaml." placeholder:"FORM"`
+	All    bool   `short:"a" help:"Show the whole history. Default on a terminal: the last 10 events."`
+	Check  bool   `help:"End with exit code 1 if the object is degraded, down or failed. For a task or a schedule: if there is any cause."`
 }
+
+// shownEvents is the length of the history on a terminal, where more would scroll the causes away.
+const shownEvents = 10
 
 func (f explain) run(ctx context.Context, s *Session, object warrenv1.EventObject, ref string) error {
 	res, err := s.Explain.Explain(ctx, &warrenv1.ExplainRequest{Object: object, Ref: ref})
@@ -35,9 +44,22 @@ func (f explain) run(ctx context.Context, s *Session, object warrenv1.EventObjec
 		return err
 	}
 	if f.Output != "text" {
-		return output.Document(s.Out, f.Output, res)
+		err = output.Document(s.Out, f.Output, res)
+	} else {
+		omitted := 0
+		if s.Out.Terminal && !f.All {
+			omitted = max(0, len(res.GetHappenings())-shownEvents)
+		}
+		res.Happenings = res.GetHappenings()[omitted:]
+		_, err = fmt.Fprint(s.Out, view.Explanation(s.Out, res, omitted, s.Now()))
 	}
-	_, err = fmt.Fprint(s.Out, view.Explanation(s.Out, res, s.Now()))
+	switch c := res.GetCondition(); {
+	case err != nil || !f.Check:
+	case specs.IsProblem(c.GetState()):
+		err = fmt.Errorf("%s %s: %s", view.Object(res.GetObject()), res.GetName(), texts.Enum(c.GetState()))
+	case c == nil && len(res.GetCauses()) > 0:
+		err = fmt.Errorf("%s %s is not in its desired state", view.Object(res.GetObject()), res.GetName())
+	}
 	return err
 }
 
@@ -85,10 +107,32 @@ func (c *WhySchedule) Run(ctx context.Context, s *Session) error {
 	return c.run(ctx, s, warrenv1.EventObject_EVENT_OBJECT_SCHEDULE, c.Name)
 }
 
+// WhyStack is the command `why stack`.
+type WhyStack struct {
+	explain
+	Name string `arg:"" name:"stack" complete:"stack" help:"Name of the stack."`
+}
+
+// Run runs the command.
+func (c *WhyStack) Run(ctx context.Context, s *Session) error {
+	return c.run(ctx, s, warrenv1.EventObject_EVENT_OBJECT_STACK, c.Name)
+}
+
+// WhyVolume is the command `why volume`.
+type WhyVolume struct {
+	explain
+	Name string `arg:"" name:"volume" complete:"volume" help:"Name of the volume."`
+}
+
+// Run runs the command.
+func (c *WhyVolume) Run(ctx context.Context, s *Session) error {
+	return c.run(ctx, s, warrenv1.EventObject_EVENT_OBJECT_VOLUME, c.Name)
+}
+
 // WhyAny is the command `why` with only a name.
 type WhyAny struct {
 	explain
-	Ref string `arg:"" name:"name" complete:"any" help:"Name or id of a service, task, node or schedule."`
+	Ref string `arg:"" name:"name" complete:"any" help:"Name or id of a service, task, node, schedule, stack or volume."`
 }
 
 // Run runs the command.

@@ -14,7 +14,9 @@ import (
 	"github.com/cuemby/warren/internal/ctl/client"
 	"github.com/cuemby/warren/internal/ctl/failure"
 	"github.com/cuemby/warren/internal/ctl/output"
+	"github.com/cuemby/warren/internal/ctl/view"
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -81,6 +83,10 @@ func look(ctx context.Context, s *output.Streams, trackers []*Tracker, inbox <-c
 			for _, t := range trackers {
 				if t.hint != "" {
 					s.Err.Printf("%s", t.hint)
+				}
+				// The command has done its work, but another service or a node can still be in the way.
+				if c := t.latest.GetCondition(); len(stuck) == 0 && specs.IsProblem(c.GetState()) && !t.isJob() {
+					s.Err.Printf("%s %s: %s", s.Err.Paint(output.Warning, "warning:"), t.target.Name, view.Condition(c, now))
 				}
 			}
 			return errors.Join(stuck...)

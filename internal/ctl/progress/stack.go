@@ -161,7 +161,7 @@ func (w *stackWatch) sort(ctx context.Context, m *warrenv1.WatchStackResponse, f
 		if e := entries[t.Name]; e != nil {
 			all = append(all, news{
 				target:  i,
-				message: &warrenv1.WatchServiceResponse{Service: e.GetService(), Progress: e.GetProgress()},
+				message: &warrenv1.WatchServiceResponse{Service: e.GetService(), Progress: e.GetProgress(), Condition: e.GetCondition()},
 				culprit: w.culprits[i].ask(ctx, e.GetProgress()),
 				cause:   w.culprits[i].explain(ctx, e.GetService(), e.GetProgress()),
 			})

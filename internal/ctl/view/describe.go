@@ -26,6 +26,7 @@ func Service(e *warrenv1.ServiceEntry, taken []string, now time.Time) string {
 	p := &page{}
 	p.say("Name", spec.GetName())
 	p.meta(s.GetMeta(), now)
+	p.say("Condition", Condition(e.GetCondition(), now))
 	p.say("Mode", Mode(spec))
 	if !specs.IsJob(spec) {
 		p.say("Running", runningOf(progress))
@@ -72,7 +73,7 @@ func Task(r *warrenv1.GetTaskResponse, now time.Time) string {
 	p.say("Node", r.GetEntry().GetNodeHostname())
 	p.say("Desired state", capital(Desired(lifecycle.Desired(t))))
 	p.flag("Moving", t.GetDisplaced())
-	p.say("Current state", taskState(t, now))
+	p.say("Current state", stateCell(r.GetEntry(), now).Text)
 	p.say("Message", s.GetMessage())
 	p.say("Error", s.GetError())
 	p.say("Log driver error", s.GetLogError())
@@ -122,6 +123,7 @@ func Node(e *warrenv1.NodeEntry, peers []*warrenv1.OverlayPeer, problem string, 
 	n, f := e.GetNode(), e.GetNode().GetFacts()
 	p := &page{}
 	p.say("Hostname", f.GetHostname())
+	p.say("Condition", Condition(e.GetCondition(), now))
 	p.meta(n.GetMeta(), now)
 	p.say("Status", capital(NodeState(n.GetStatus().GetState()))+" since "+when(n.GetStatus().GetSince(), now))
 	p.say("Message", n.GetStatus().GetMessage())

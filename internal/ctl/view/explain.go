@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -10,17 +11,30 @@ import (
 )
 
 // Explanation returns the output of `why`: the desired state, the current state, the causes of the
-// difference, and recent events. It contains colours if the stream s may be coloured.
-func Explanation(s output.Stream, e *warrenv1.ExplainResponse, now time.Time) string {
+// difference, and recent events. It contains colours if the stream s may be coloured. `omitted` is the
+// number of earlier events that the caller has removed.
+func Explanation(s output.Stream, e *warrenv1.ExplainResponse, omitted int, now time.Time) string {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	well := output.Good
 	if len(e.GetCauses()) > 0 {
 		well = output.Bad
 	}
+	c := e.GetCondition()
+	well = cmp.Or(conditionColour(c), well)
 	line("%s %s %s", capital(Object(e.GetObject())), s.Paint(output.Strong, output.OneLine(e.GetName())), s.Paint(output.Faint, "("+e.GetId()+")"))
 	line("Desired:  %s", output.OneLine(e.GetWanted()))
 	line("Current:  %s", s.Paint(well, output.OneLine(e.GetActual())))
+	if c != nil {
+		text := lasting(c, now)
+		if len(e.GetCauses()) == 0 {
+			text = Condition(c, now)
+		}
+		line("State:    %s", s.Paint(well, text))
+	}
+	if len(c.GetAffected()) > 0 && e.GetObject() != warrenv1.EventObject_EVENT_OBJECT_STACK { // its causes name them
+		line("Affects:  %s", affected(c))
+	}
 
 	if len(e.GetCauses()) > 0 {
 		line("\nCauses, the most likely first:")
@@ -36,6 +50,9 @@ func Explanation(s output.Stream, e *warrenv1.ExplainResponse, now time.Time) st
 	}
 	if len(e.GetHappenings()) > 0 {
 		line("\nWhat happened:")
+	}
+	if omitted > 0 {
+		line("  %s", s.Paint(output.Faint, count(omitted, "earlier event", "earlier events")+": --all shows them"))
 	}
 	aged := make([]string, len(e.GetHappenings()))
 	width := 0

@@ -147,8 +147,8 @@ func TestWhyCommandOutput(t *testing.T) {
 			{At: ago(3 * time.Minute), Object: warrenv1.EventObject_EVENT_OBJECT_NODE, ObjectName: "n3", Message: "down: no heartbeat\x1b[2J for 3.5s"},
 			{At: ago(time.Second), Object: warrenv1.EventObject_EVENT_OBJECT_TASK, ObjectName: "web.1", Message: "rejected: pull shop:2: not found"},
 		},
-	}, now))
-	well := Explanation(output.Stream{Colour: true}, &warrenv1.ExplainResponse{Object: warrenv1.EventObject_EVENT_OBJECT_NODE, Id: "id", Name: "n1", Wanted: "active", Actual: "ready"}, now)
+	}, 0, now))
+	well := Explanation(output.Stream{Colour: true}, &warrenv1.ExplainResponse{Object: warrenv1.EventObject_EVENT_OBJECT_NODE, Id: "id", Name: "n1", Wanted: "active", Actual: "ready"}, 0, now)
 	if strings.Contains(well, "Causes") || strings.Contains(well, "happened") || !strings.Contains(well, "\x1b[32mready\x1b[0m") {
 		t.Errorf("of a node that is well it says %q", well)
 	}

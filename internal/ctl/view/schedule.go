@@ -123,10 +123,12 @@ func starts(spec *warrenv1.ScheduleSpec) string {
 
 // ScheduleRuns returns the table of `schedule history`, with the newest run first.
 func ScheduleRuns(s *warrenv1.Schedule, now time.Time) *output.Table {
+	local := slices.ContainsFunc(s.GetRuns(), func(r *warrenv1.ScheduleRun) bool { return r.GetManager() != "" })
 	t := &output.Table{Columns: []output.Column{
 		{Title: "RUN", Key: "Run"}, {Title: "DUE", Key: "Due"}, {Title: "STARTED", Key: "Started"}, {Title: "DURATION", Key: "Duration"},
 		{Title: "RESULT", Key: "Result"}, {Title: "EXIT CODE", Key: "ExitCode"}, {Title: "JOB OR FILE", Key: "Output"},
 		{Title: "MESSAGE", Key: "Message", Elastic: true}, {Title: "BY", Key: "By", Wide: true}, {Title: "SIZE", Key: "Size", Wide: true},
+		{Title: "ONLY ON", Key: "Manager", Wide: !local},
 	}}
 	runs := slices.SortedFunc(slices.Values(s.GetRuns()), func(a, b *warrenv1.ScheduleRun) int { return cmp.Compare(b.GetNumber(), a.GetNumber()) })
 	at := func(t *timestamppb.Timestamp) output.Cell {
@@ -148,7 +150,7 @@ func ScheduleRuns(s *warrenv1.Schedule, now time.Time) *output.Table {
 			Cells: []output.Cell{
 				cell(number), at(r.GetDueAt()), at(r.GetStartedAt()), cell(runTime(r, now)),
 				{Text: capital(RunResult(r.GetState())), Colour: runColour(r)}, cell(code), cell(cmp.Or(r.GetFile(), r.GetServiceName())),
-				cell(r.GetMessage()), cell(r.GetBy()), cell(size),
+				cell(r.GetMessage()), cell(r.GetBy()), cell(size), cell(r.GetManager()),
 			},
 		})
 	}

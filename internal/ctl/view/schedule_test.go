@@ -39,10 +39,10 @@ func TestScheduleTables(t *testing.T) {
 			"bad|@every 10s|Failed (exit code 3) 19 hours ago|2026-11-23 22:00 (now)|job report:2|UTC|skip|once|0|",
 		}},
 		"history": {view.ScheduleRuns(report, now), []string{
-			"10|2026-11-23 21:59:00|2026-11-23 21:59:00|1m0s|Running||report-10||anna|",
-			"9|2026-11-23 21:00:00|||Skipped|||run 8 had not ended||",
-			"8|2026-11-23 03:00:00|2026-11-23 03:00:00|1.5s|Failed|3|report-8|report-8.1 failed||",
-			"7|2026-11-22 03:00:00|2026-11-22 03:00:00|1m30s|Complete|0|report-7|||",
+			"10|2026-11-23 21:59:00|2026-11-23 21:59:00|1m0s|Running||report-10||anna||",
+			"9|2026-11-23 21:00:00|||Skipped|||run 8 had not ended|||",
+			"8|2026-11-23 03:00:00|2026-11-23 03:00:00|1.5s|Failed|3|report-8|report-8.1 failed|||",
+			"7|2026-11-22 03:00:00|2026-11-22 03:00:00|1m30s|Complete|0|report-7||||",
 		}},
 	} {
 		var got []string

@@ -19,13 +19,10 @@ func Stacks(entries []*warrenv1.StackEntry, now time.Time) *output.Table {
 	}}
 	for _, e := range entries {
 		s := e.GetStack()
-		converged := output.Cell{Text: fmt.Sprintf("%d/%d", e.GetConverged(), e.GetServiceCount()), Colour: output.Good}
-		switch {
-		case s.GetRemoving():
+		converged := output.Cell{Text: fmt.Sprintf("%d/%d", e.GetConverged(), e.GetServiceCount()), Colour: conditionColour(e.GetCondition())}
+		if s.GetRemoving() {
 			converged.Text += " (removing)"
 			converged.Colour = output.Faint
-		case e.GetConverged() < e.GetServiceCount():
-			converged.Colour = output.Warning
 		}
 		name := s.GetMeta().GetId()
 		t.Rows = append(t.Rows, output.Row{
@@ -36,7 +33,7 @@ func Stacks(entries []*warrenv1.StackEntry, now time.Time) *output.Table {
 			},
 		})
 	}
-	return t
+	return withConditions(t, entries)
 }
 
 // StackDeploys returns the table of `stack history`. The first deploy is the current one.

@@ -102,6 +102,7 @@ type System struct {
 	CARotation    bool             `json:"caRotation"`
 	Autolock      bool             `json:"autolock"`
 	Warnings      []string         `json:"warnings"`
+	Problems      []SystemProblem  `json:"problems"`
 
 	quorum string
 }
@@ -131,6 +132,7 @@ type Facts struct {
 	Cluster   *warrenv1.GetClusterResponse
 	Nodes     []*warrenv1.NodeEntry
 	Services  []*warrenv1.ServiceEntry
+	Volumes   []*warrenv1.VolumeEntry
 	Schedules []*warrenv1.Schedule
 	Tasks     []*warrenv1.TaskEntry
 	Trust     *warrenv1.Trust
@@ -164,7 +166,7 @@ func NewSystem(f Facts, now time.Time) System {
 		expires := a[0].GetExpiresAt().AsTime()
 		p.CAExpires = &expires
 	}
-	p.Warnings = p.warnings(f, now)
+	p.Warnings, p.Problems = p.warnings(f, now), f.problems(now)
 	return p
 }
 
@@ -397,6 +399,15 @@ func (p System) String() string {
 	}
 	page.say("Autolock", map[bool]string{true: "on", false: "off"}[p.Autolock])
 	page.list("Warnings", p.Warnings)
+	const most = 20
+	var problems []string
+	for _, problem := range p.Problems[:min(len(p.Problems), most)] {
+		problems = append(problems, problem.line)
+	}
+	if more := len(p.Problems) - most; more > 0 {
+		problems = append(problems, fmt.Sprintf("and %d more: -o json lists all", more))
+	}
+	page.list("Problems", problems)
 	return page.String()
 }
 

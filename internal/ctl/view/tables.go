@@ -40,12 +40,8 @@ func Services(entries []*warrenv1.ServiceEntry, now time.Time) *output.Table {
 		case s.GetRemoving():
 			replicas.Text += " (removing)"
 			replicas.Colour = output.Faint
-		case p.GetConverged():
-			replicas.Colour = output.Good
-		case p.GetRunning() == 0 || p.GetUnhealthy() > 0 && p.GetServing() == 0:
-			replicas.Colour = output.Bad
 		default:
-			replicas.Colour = output.Warning
+			replicas.Colour = conditionColour(e.GetCondition())
 		}
 		ports := cell(Ports(s))
 		if len(s.GetEndpoint().GetProblems()) > 0 {
@@ -61,7 +57,7 @@ func Services(entries []*warrenv1.ServiceEntry, now time.Time) *output.Table {
 			},
 		})
 	}
-	return t
+	return withConditions(t, entries)
 }
 
 // silent returns the number of tasks that run but receive no connections, without those that are
@@ -132,7 +128,7 @@ func Tasks(entries []*warrenv1.TaskEntry, now time.Time) *output.Table {
 			Cells: []output.Cell{
 				id(task.GetMeta().GetId()), name, cell(Image(e.GetImage())), cell(e.GetNodeHostname()),
 				cell(capital(Desired(lifecycle.Desired(task)))),
-				{Text: taskState(task, now), Colour: healthColour(status)},
+				stateCell(e, now),
 				{Text: Problem(status), Colour: problemColour(status)},
 				id(status.GetImageDigest()), cell(exit), number(restarts(status)), cell(pid), id(status.GetContainerId()),
 				cell(status.GetAddress()), cell(serving(status)), cell(Health(status.GetHealth())), cell(e.GetIpv6Address()),
@@ -140,6 +136,15 @@ func Tasks(entries []*warrenv1.TaskEntry, now time.Time) *output.Table {
 		})
 	}
 	return t
+}
+
+// stateCell shows the state of a task. The last report of a node that is down says nothing about the
+// present.
+func stateCell(e *warrenv1.TaskEntry, now time.Time) output.Cell {
+	if e.GetNodeDown() {
+		return output.Cell{Text: "Unknown, its node is down", Colour: output.Bad}
+	}
+	return output.Cell{Text: taskState(e.GetTask(), now), Colour: healthColour(e.GetTask().GetStatus())}
 }
 
 // taskState is like CurrentState, but also says if a task is held until the task that it replaces has
@@ -242,7 +247,7 @@ func Nodes(entries []*warrenv1.NodeEntry, managers []*warrenv1.Manager, now time
 			ID: n.GetMeta().GetId(), Name: f.GetHostname(), Object: e,
 			Cells: []output.Cell{
 				id(n.GetMeta().GetId()), cell(f.GetHostname()),
-				{Text: capital(NodeState(n.GetStatus().GetState())), Colour: nodeColour(n.GetStatus().GetState())},
+				{Text: capital(NodeState(n.GetStatus().GetState())), Colour: conditionColour(e.GetCondition())},
 				{Text: capital(Availability(n.GetSpec().GetAvailability())), Colour: availabilityColour(n.GetSpec().GetAvailability())},
 				managing[f.GetHostname()], number(e.GetTasks()),
 				cell(CPUs(e.GetReserved().GetNanoCpus()) + "/" + CPUs(f.GetResources().GetNanoCpus())),
@@ -254,7 +259,7 @@ func Nodes(entries []*warrenv1.NodeEntry, managers []*warrenv1.Manager, now time
 			},
 		})
 	}
-	return t
+	return withConditions(t, entries)
 }
 
 // NodeRole returns the value of the constraint node.role for a node.

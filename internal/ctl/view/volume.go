@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/ctl/output"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -22,16 +23,18 @@ func IsUnknown(e *warrenv1.VolumeEntry) bool {
 
 // Volumes returns the table of `volume ls`.
 func Volumes(entries []*warrenv1.VolumeEntry, now time.Time) *output.Table {
+	saved := slices.ContainsFunc(entries, func(e *warrenv1.VolumeEntry) bool { return e.GetLastBackup() != nil })
 	t := &output.Table{Columns: []output.Column{
 		{Title: "NAME", Key: "Name"}, {Title: "TYPE", Key: "Type"}, {Title: "SIZE", Key: "Size"},
 		{Title: "NODES", Key: "Nodes", Elastic: true}, {Title: "SERVICES", Key: "Services", Elastic: true},
 		{Title: "DRIVER", Key: "Driver", Wide: true}, {Title: "CREATED", Key: "Created", Wide: true}, {Title: "LABELS", Key: "Labels", Wide: true},
+		{Title: "LAST BACKUP", Key: "LastBackup", Wide: !saved},
 	}}
 	for _, e := range entries {
 		spec := e.GetVolume().GetSpec()
 		var nodes []string
 		for _, c := range e.GetCopies() {
-			if !c.GetCopy().GetDeleting() {
+			if !c.GetCopy().GetDeleting() && !c.GetCopy().GetSuperseded() {
 				nodes = append(nodes, nodeName(c.GetHostname(), c.GetCopy().GetNodeId()))
 			}
 		}
@@ -45,10 +48,11 @@ func Volumes(entries []*warrenv1.VolumeEntry, now time.Time) *output.Table {
 				cell(spec.GetName()), kind, cell(volumeSize(e)),
 				cell(strings.Join(nodes, ",")), cell(strings.Join(e.GetServices(), ",")),
 				cell(VolumeDriver(spec)), cell(Ago(e.GetVolume().GetMeta().GetCreatedAt(), now)), cell(strings.Join(sortedPairs(spec.GetLabels()), ",")),
+				cell(Ago(e.GetLastBackup().GetAt(), now)),
 			},
 		})
 	}
-	return t
+	return withConditions(t, entries)
 }
 
 // volumeBytes returns the size of all copies together. The size is complete if each node has
@@ -56,7 +60,7 @@ func Volumes(entries []*warrenv1.VolumeEntry, now time.Time) *output.Table {
 func volumeBytes(e *warrenv1.VolumeEntry) (bytes int64, complete bool) {
 	complete = true
 	for _, c := range e.GetCopies() {
-		if !c.GetCopy().GetDeleting() {
+		if !c.GetCopy().GetDeleting() && !c.GetCopy().GetSuperseded() {
 			bytes += c.GetSizeBytes()
 			complete = complete && c.SizeBytes != nil && !c.GetCounting()
 		}
@@ -93,7 +97,16 @@ func Volume(e *warrenv1.VolumeEntry, now time.Time) string {
 		copies = append(copies, volumeCopy(c))
 	}
 	p.list("Copies", copies)
+	if b := e.GetLastBackup(); b != nil {
+		p.say("Last backup", LastBackup(b, now))
+	}
+	p.say("Condition", Condition(e.GetCondition(), now))
 	return p.String()
+}
+
+// LastBackup describes a backup that a schedule has written.
+func LastBackup(b *warrenv1.VolumeBackup, now time.Time) string {
+	return b.GetFile() + texts.WithPrefix(" on manager ", b.GetManager()) + " (" + Ago(b.GetAt(), now) + ")"
 }
 
 func volumeCopy(c *warrenv1.VolumeCopyEntry) string {
@@ -110,6 +123,8 @@ func volumeCopy(c *warrenv1.VolumeCopyEntry) string {
 	switch {
 	case c.GetCopy().GetDeleting():
 		said = append(said, "being deleted")
+	case c.GetCopy().GetSuperseded():
+		said = append(said, "replaced by a restore, so no task uses it")
 	case !c.GetReachable():
 		said = append(said, "the node is not connected")
 	}

@@ -15,6 +15,8 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/routeops"
 	"github.com/cuemby/warren/internal/manager/requests/scheduleops"
+	"github.com/cuemby/warren/internal/manager/requests/stackops"
+	"github.com/cuemby/warren/internal/manager/requests/volumeops"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -89,6 +91,8 @@ var explained = []struct {
 	{warrenv1.EventObject_EVENT_OBJECT_TASK, explainer(requests.FindTask, explain.Task)},
 	{warrenv1.EventObject_EVENT_OBJECT_NODE, explainer(requests.FindNode, explain.Node)},
 	{warrenv1.EventObject_EVENT_OBJECT_SCHEDULE, explainer(scheduleops.FindSchedule, explain.Schedule)},
+	{warrenv1.EventObject_EVENT_OBJECT_STACK, explainer(stackops.FindStack, explain.Stack)},
+	{warrenv1.EventObject_EVENT_OBJECT_VOLUME, explainer(volumeops.FindVolume, explain.Volume)},
 }
 
 func explainer[T state.Object](
@@ -122,9 +126,10 @@ func explainAny(s state.Snapshot, kind warrenv1.EventObject, ref string, events 
 	}
 	switch {
 	case kind != warrenv1.EventObject_EVENT_OBJECT_UNSPECIFIED:
-		return nil, refusal.Invalid(reason.NewProblem("object", "only services, tasks, nodes and schedules can be explained: use one of these kinds, or remove it", "object"))
+		return nil, refusal.Invalid(reason.NewProblem("object", "only services, tasks, nodes, schedules, stacks and volumes can be explained: use one of these kinds, or remove it", "object"))
 	case ambiguous != nil:
 		return nil, ambiguous
 	}
-	return nil, refusal.Errorf(refusal.Missing, "no service, task, node or schedule has the name or id %q: list them with `warrenctl service ls`, `warrenctl service ps`, `warrenctl node ls` and `warrenctl schedule ls`", ref)
+	return nil, refusal.Errorf(refusal.Missing, "no service, task, node, schedule, stack or volume has the name or id %q: "+
+		"list them, for example with `warrenctl service ls` or `warrenctl node ls`", ref)
 }

@@ -79,6 +79,8 @@ type Options struct {
 	// Exchange connects a call that needs data from an agent with the stream that the agent opens
 	// for this call.
 	Exchange *relay.Exchange
+	// Backups reads the backups of schedules.
+	Backups volumeops.Backups
 	// Closing is a context that ends when the manager begins to stop. Streams then end, and unary
 	// calls may finish.
 	Closing context.Context
@@ -275,7 +277,7 @@ func register(o Options, server *connect.Server, explain *explainService) {
 	warrenv1connect.RegisterNodeServiceHandler(server, &nodeops.Handler{Store: o.Store, Write: write, Exchange: o.Exchange})
 	warrenv1connect.RegisterNetworkServiceHandler(server, &networkops.Handler{Store: o.Store, Write: write, Exchange: o.Exchange})
 	warrenv1connect.RegisterSecretServiceHandler(server, &secretops.Handler{Store: o.Store, Write: write, Authority: o.Authority})
-	warrenv1connect.RegisterVolumeServiceHandler(server, &volumeops.Handler{Store: o.Store, Write: write, Exchange: o.Exchange})
+	warrenv1connect.RegisterVolumeServiceHandler(server, &volumeops.Handler{Store: o.Store, Write: write, Exchange: o.Exchange, Backups: o.Backups})
 	warrenv1connect.RegisterServiceServiceHandler(server, &serviceops.Handler{Store: o.Store, Write: write, Authority: o.Authority})
 	warrenv1connect.RegisterStackServiceHandler(server, &stackops.Handler{Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange})
 	warrenv1connect.RegisterRouteServiceHandler(server, routesHandler(o))

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/backupfile"
+	"github.com/cuemby/warren/internal/manager/backup"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/schedules"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -59,6 +60,8 @@ type saved struct {
 	size int64
 	note string // for the user, or ""
 	copy *warrenv1.VolumeCopy
+	// manager is the hostname of this manager if only its disk has the file.
+	manager string
 }
 
 // finalError is an error that will not disappear by itself, so the backup is not tried again.
@@ -188,6 +191,9 @@ func (a *attempt) run(ctx context.Context, run *warrenv1.ScheduleRun) (saved, er
 	}
 	to := specs.BackupOf(a.spec)
 	result := saved{copy: a.copy, file: strings.TrimRight(to.GetTo(), "/") + "/" + name}
+	if f, is := a.target.(folder); is && backup.IsLocal(f.path) {
+		result.manager = f.manager
+	}
 	for _, found := range existing {
 		if found != name {
 			continue

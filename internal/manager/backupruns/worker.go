@@ -179,6 +179,7 @@ func (w *Worker) carryOut(ctx context.Context, key runKey, schedule *warrenv1.Sc
 				run.State, run.EndedAt = warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_COMPLETE, timestamppb.Now()
 				run.File, run.SizeBytes, run.Message = saved.file, saved.size, saved.note
 				run.Node, run.DataId = w.o.Store.Snapshot().Hostname(saved.copy.GetNodeId()), saved.copy.GetDataId()
+				run.Manager, run.Volume = saved.manager, saved.copy.GetVolumeName()
 			})
 			return
 		}

@@ -136,6 +136,7 @@ func (v *survey) addWorking(in *slot.Slot, t *warrenv1.Task) {
 		v.wakes = append(v.wakes, until)
 	}
 	v.reachCauses(&v.flaws, t)
+	v.dataCauses(&v.flaws, t)
 	if !v.progress.GetConverged() && !v.ends() && (len(in.Live) > 1 || len(in.Ended) > 0) {
 		v.slotCauses(&v.steps, v.service, in)
 	}

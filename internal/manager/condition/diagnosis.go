@@ -122,7 +122,7 @@ func (s Judge) nodeAway(t *warrenv1.Task) (c cause, away bool) {
 		}
 		c.remedy = fmt.Sprintf("bring %s back; or have its tasks replaced elsewhere: `warrenctl service update %s --on-node-loss replace`, or `warrenctl node rm %s` if it is gone for good", name, t.GetServiceName(), name)
 		if waits && specs.HasLocalVolumes(service.GetSpec().GetTask()) {
-			c.remedy = "bring " + name + " back; or " + strings.ReplaceAll(startEmpty, "{service}", t.GetServiceName())
+			c.remedy = "bring " + name + " back; or " + s.withoutNode(t, s.copiesOf(t)...)
 		}
 		return c, true
 	case warrenv1.NodeState_NODE_STATE_UNKNOWN, warrenv1.NodeState_NODE_STATE_DISCONNECTED:

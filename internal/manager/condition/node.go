@@ -8,6 +8,7 @@ import (
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/slot"
+	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -41,7 +42,7 @@ func (s Judge) affectedByNode(n *warrenv1.Node) (objects []*warrenv1.AffectedObj
 		}
 	}
 	for c := range s.VolumeCopiesByNode(n.GetMeta().GetId()) {
-		if volume := s.Volume(c.GetVolumeId()); volume != nil && !c.GetDeleting() {
+		if volume := s.Volume(c.GetVolumeId()); volume != nil && state.Usable(c) {
 			all, users := s.volumeCauses(volume)
 			services = append(services, users...)
 			objects = append(objects, &warrenv1.AffectedObject{

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/cuemby/warren/internal/manager/placement"
+	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -178,7 +179,7 @@ const maxPlacementRemedies = 2
 // string if there is no remedy.
 func (s Judge) placementRemedy(t *warrenv1.Task, why *warrenv1.Reason) string {
 	p := why.GetPlacement()
-	if text, ok := volumeRemedy(p); ok {
+	if text, ok := s.volumeRemedy(t, p); ok {
 		return strings.ReplaceAll(text, "{service}", t.GetServiceName())
 	}
 	if p != nil && p.GetNodes() == 0 {
@@ -213,7 +214,7 @@ func (s Judge) placementRemedy(t *warrenv1.Task, why *warrenv1.Reason) string {
 
 // volumeRemedy returns what a user can do if a task must wait because of the data of its volumes. ok is
 // false if the task waits for another reason.
-func volumeRemedy(p *warrenv1.PlacementReason) (text string, ok bool) {
+func (s Judge) volumeRemedy(t *warrenv1.Task, p *warrenv1.PlacementReason) (text string, ok bool) {
 	if len(p.GetRefused()) == 0 {
 		return "", false
 	}
@@ -221,13 +222,19 @@ func volumeRemedy(p *warrenv1.PlacementReason) (text string, ok bool) {
 	move := fmt.Sprintf("move the data to another node: `warrenctl volume move %s --to NODE`", p.GetVolume())
 	switch {
 	case r.GetFilter() == warrenv1.NodeFilter_NODE_FILTER_VOLUME && p.GetVolume() == "":
+		if lost := s.lostCopies(t, r.GetValues()...); len(lost) > 0 {
+			return "bring node " + s.NodeName(lost[0].GetNodeId()) + " back; or " + s.withoutNode(t, lost...), true
+		}
 		return fmt.Sprintf("move the data of one volume to the node of the other: `warrenctl volume move %s --to NODE`", r.GetValues()[0]), true
 	case p.GetVolume() == "":
 		return "", false
+	case len(r.GetValues()) > 1 && r.GetValues()[1] == reason.Superseded:
+		return fmt.Sprintf("delete the old copy: `warrenctl volume rm --node %s %s`", p.GetNode(), p.GetVolume()), true
 	case r.GetFilter() == warrenv1.NodeFilter_NODE_FILTER_VOLUME:
 		return fmt.Sprintf("if this takes long, see the log of warren-agent on node %s", p.GetNode()), true
 	case r.GetFilter() == warrenv1.NodeFilter_NODE_FILTER_READY:
-		return fmt.Sprintf("bring node %s back, and then, if you like, %s; or %s", p.GetNode(), move, startEmpty), true
+		return fmt.Sprintf("bring node %s back, and then, if you like, %s; or %s", p.GetNode(), move,
+			s.withoutNode(t, s.lostCopies(t, p.GetVolume())...)), true
 	case placementRemedies[r.GetFilter()] == activate:
 		return fmt.Sprintf("let the node accept tasks again: `warrenctl node activate %s`; or %s", p.GetNode(), move), true
 	}

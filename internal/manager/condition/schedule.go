@@ -73,7 +73,8 @@ func (s Judge) scheduleCauses(schedule *warrenv1.Schedule) causes {
 		v := schedule.GetSpec().GetVolumeBackup()
 		all.add(cause{
 			rank: intended, key: "lost copy", message: "paused, so that the good backups are kept: " + lost,
-			remedy: fmt.Sprintf("if the files are missing, restore the last backup from %s: `warrenctl volume restore --stop --replace %s FILE`; then resume the backups: `warrenctl schedule resume %s`", v.GetBackup().GetTo(), v.GetVolume(), name),
+			remedy: fmt.Sprintf("restore the last backup, which also resumes the schedule: `warrenctl volume restore %s --latest --replace --stop`; "+
+				"or accept the loss: `warrenctl schedule resume %s`", v.GetVolume(), name),
 		})
 	}
 	for _, run := range schedule.GetRuns() {

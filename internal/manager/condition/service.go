@@ -110,6 +110,7 @@ func (s Judge) serviceCauses(service *warrenv1.Service, p *warrenv1.ServiceProgr
 				all.add(c)
 			}
 			s.reachCauses(&all, t)
+			s.dataCauses(&all, t)
 		}
 	}
 	if root := s.BrokenDependency(service); root != nil && !specs.AwaitsDependencies(service) {

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"time"
 
+	"connectrpc.com/connect/v2"
+
 	"github.com/cuemby/warren/internal/manager/listener"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
@@ -20,6 +22,12 @@ const (
 
 // dial returns a client for the manager at an address, and a function that closes its connections.
 func dial(addr string, config *tls.Config) (client warrenv1connect.MembershipServiceClient, closeClient func()) {
+	connection, closeClient := connectTo(addr, config)
+	return warrenv1connect.NewMembershipServiceClient(connection), closeClient
+}
+
+// connectTo is like dial, but for all calls of the API.
+func connectTo(addr string, config *tls.Config) (client *connect.Client, closeClient func()) {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP2(true)
 	transport := &http.Transport{
@@ -29,5 +37,5 @@ func dial(addr string, config *tls.Config) (client warrenv1connect.MembershipSer
 		TLSHandshakeTimeout: handshakeTimeout,
 		DialContext:         (&net.Dialer{Timeout: dialTimeout}).DialContext,
 	}
-	return warrenv1connect.NewMembershipServiceClient(rpc.NewClient(&http.Client{Transport: transport}, "https://"+addr)), transport.CloseIdleConnections
+	return rpc.NewClient(&http.Client{Transport: transport}, "https://"+addr), transport.CloseIdleConnections
 }

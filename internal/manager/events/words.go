@@ -301,6 +301,8 @@ func (w *recorder) volumeCopy(before, c *warrenv1.VolumeCopy, removed bool) {
 		add("found", "was found on node %s: the cluster does not know it, so tasks use it only after `warrenctl volume adopt %s`", node, c.GetVolumeName())
 	case !removed && c.GetStored() && !before.GetStored():
 		add("stored", "is stored on node %s", node)
+	case c.GetSuperseded() && !before.GetSuperseded():
+		add("superseded", "was restored on another node: no task uses its old copy on node %s again", node)
 	case !removed || !c.GetStored():
 	case c.GetDeleting():
 		add("data-deleted", "was deleted from node %s", node)

@@ -39,6 +39,27 @@ func Schedule(at state.Snapshot, schedule *warrenv1.Schedule, events []*warrenv1
 	return with(s.ExplainSchedule(schedule), s.scheduleHistory(schedule))
 }
 
+// Stack explains which services of a stack do not work, and lists what happened to the stack.
+func Stack(at state.Snapshot, stack *warrenv1.Stack, events []*warrenv1.Event, now time.Time) *warrenv1.ExplainResponse {
+	s := sources{condition.New(at, now), events}
+	return s.withEvents(s.ExplainStack(stack), stack.GetMeta())
+}
+
+// Volume explains what is wrong with a volume, and lists what happened to it.
+func Volume(at state.Snapshot, volume *warrenv1.Volume, events []*warrenv1.Event, now time.Time) *warrenv1.ExplainResponse {
+	s := sources{condition.New(at, now), events}
+	return s.withEvents(s.ExplainVolume(volume), volume.GetMeta())
+}
+
+// withEvents adds the events of the explained object as its history.
+func (s sources) withEvents(res *warrenv1.ExplainResponse, meta *warrenv1.Meta) *warrenv1.ExplainResponse {
+	h := s.history()
+	h.addEvents(func(e *warrenv1.Event) bool {
+		return e.GetObject() == res.GetObject() && e.GetObjectId() == meta.GetId() && !e.GetTime().AsTime().Before(meta.GetCreatedAt().AsTime())
+	})
+	return with(res, h.list())
+}
+
 func with(res *warrenv1.ExplainResponse, history []*warrenv1.Happening) *warrenv1.ExplainResponse {
 	res.Happenings = history
 	return res

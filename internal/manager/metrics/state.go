@@ -32,7 +32,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (*stateCollector) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{tasks, tasksWanted, tasksServing, tasksUnhealthy, services, rollouts, nodes, networks, addresses, published, problems, subnets, failures, lastSuccess} {
+	for _, d := range []*prometheus.Desc{tasks, tasksWanted, tasksServing, tasksUnhealthy, services, rollouts, nodes, networks, addresses, published, problems, subnets, failures, lastSuccess, conditions} {
 		to <- d
 	}
 }
@@ -49,6 +49,7 @@ func (c *stateCollector) Collect(to chan<- prometheus.Metric) {
 		to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(value), labels...)
 	}
 	snapshot := c.Snapshot()
+	collectConditions(to, snapshot)
 
 	counted := map[string]*taskCounts{}
 	rolling := map[warrenv1.RolloutState]int{}

@@ -207,19 +207,22 @@ func (u StackUser) checkObject(s state.Snapshot, kind warrenv1.EventObject, ref 
 		if _, err := FindTask(s, ref); err == nil {
 			return u.checkTask(s, ref)
 		}
-		if _, err := FindNode(s, ref); err != nil {
+		if _, err := FindNode(s, ref); err != nil && s.Schedule(ref) == nil && s.Stack(ref) != nil {
+			return u.checkStack(ref)
+		} else if err != nil && (s.Schedule(ref) != nil || s.VolumeByName(ref) == nil) {
 			return u.checkSchedule(s, ref)
 		}
 	}
 	return u.refuse("and no %s", texts.Enum(kind))
 }
 
-// exists reports whether a service, task, node or schedule has this name or id, or an id that starts so.
+// exists reports whether an object that can be explained has this name or id, or an id that starts so.
 func exists(s state.Snapshot, ref string) bool {
 	_, service := FindService(s, ref)
 	_, task := FindTask(s, ref)
 	_, node := FindNode(s, ref)
-	return s.Schedule(ref) != nil || slices.ContainsFunc([]error{service, task, node}, func(err error) bool {
+	named := s.Schedule(ref) != nil || s.Stack(ref) != nil || s.VolumeByName(ref) != nil
+	return named || slices.ContainsFunc([]error{service, task, node}, func(err error) bool {
 		var refused *refusal.Error
 		return !errors.As(err, &refused) || refused.Kind != refusal.Missing
 	})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -314,10 +315,11 @@ func (vol *volume) copyOn(n *node) *warrenv1.VolumeCopy {
 }
 
 // isBusy reports whether tasks must not use the volume's copy on n yet: the node has not confirmed
-// that it has deleted the copy, or a command works on the copy's files.
+// that it has deleted the copy, or a command works on the copy's files. A superseded copy is busy until a
+// user deletes it.
 func (vol *volume) isBusy(n *node) bool {
 	c := vol.copyOn(n)
-	return c.GetDeleting() || c.GetHold() != nil
+	return !state.Usable(c) || c.GetHold() != nil
 }
 
 // ready reports whether the node's agent is connected.
@@ -376,7 +378,7 @@ func (v *view) places(vol *volume) *places {
 		if vol.isBusy(n) && n.ready() {
 			found.busy = append(found.busy, n)
 		}
-		if c.GetDeleting() || !c.GetStored() && n.ready() && byNode[n] == nil {
+		if !state.Usable(c) || !c.GetStored() && n.ready() && byNode[n] == nil {
 			continue
 		}
 		if byNode[n] == nil {
@@ -495,6 +497,8 @@ func (v *view) whyBusy(g *group, t *warrenv1.Task, n *node) *warrenv1.Reason {
 			values := []string{vol.name}
 			if hold := vol.copyOn(n).GetHold(); hold != nil {
 				values = append(values, texts.Enum(hold.GetOperation()))
+			} else if !vol.copyOn(n).GetDeleting() {
+				values = append(values, reason.Superseded)
 			}
 			return noNodeFits(&warrenv1.PlacementReason{Nodes: 1, Node: n.name(), Volume: vol.name, Refused: []*warrenv1.RefusedNodes{{
 				Filter: warrenv1.NodeFilter_NODE_FILTER_VOLUME, Count: 1, Values: values,

@@ -20,7 +20,7 @@ func SavedCopy(s state.Snapshot, b *warrenv1.ScheduledVolumeBackup) *warrenv1.Vo
 	}
 	var found *warrenv1.VolumeCopy
 	for c := range s.VolumeCopies(volume.GetMeta().GetId()) {
-		if c.GetDeleting() || !strings.HasPrefix(c.GetNodeId(), b.GetNode()) && b.GetNode() != s.Hostname(c.GetNodeId()) {
+		if !state.Usable(c) || !strings.HasPrefix(c.GetNodeId(), b.GetNode()) && b.GetNode() != s.Hostname(c.GetNodeId()) {
 			continue
 		}
 		if found != nil {
@@ -68,7 +68,7 @@ func (d *decision) checkCopy() {
 // hasData reports whether a volume has a copy with this data.
 func hasData(s state.Snapshot, volumeID, dataID string) bool {
 	for c := range s.VolumeCopies(volumeID) {
-		if c.GetDataId() == dataID && !c.GetDeleting() {
+		if c.GetDataId() == dataID && state.Usable(c) {
 			return true
 		}
 	}

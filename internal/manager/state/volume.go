@@ -47,6 +47,9 @@ func LastUse(c *warrenv1.VolumeCopy) uint64 { return cmp.Or(c.GetUsedAt(), c.Get
 // before the node has deleted the copy, the copy stays, and must not count as the newest one.
 func DeleteCopy(c *warrenv1.VolumeCopy) { c.Deleting, c.UsedAt = true, LastUse(c) }
 
+// Usable reports whether tasks may use a copy of a volume: it is neither deleted nor superseded.
+func Usable(c *warrenv1.VolumeCopy) bool { return !c.GetDeleting() && !c.GetSuperseded() }
+
 // Volume returns the volume with the given id.
 func (s Snapshot) Volume(id string) *warrenv1.Volume { return volumeKind.in(s).get(id) }
 

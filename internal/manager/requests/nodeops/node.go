@@ -22,6 +22,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
@@ -248,13 +249,37 @@ func remove(s state.Snapshot, t *state.Transaction, call requests.Call, req *war
 	if now := node.GetStatus().GetState(); now != warrenv1.NodeState_NODE_STATE_DOWN && !req.GetForce() {
 		return nil, refusal.Errorf(refusal.NotPossibleNow, "%s is %s, not down: stop its warren-agent and wait until the node is down, or use --force", requests.NodeName(node), texts.Enum(now))
 	}
-	if lost := onlyCopies(s, node.GetMeta().GetId()); len(lost) > 0 && !req.GetForce() {
-		return nil, refusal.Errorf(refusal.NotPossibleNow, "%s has the only copy of %s: start this node again and move the data with `warrenctl volume move`, or use --force to remove the node with this data",
-			requests.NodeName(node), volumeNames(lost))
+	lost := onlyCopies(s, node.GetMeta().GetId())
+	warnings := lostData(condition.New(s, call.Now), node, lost)
+	if len(lost) > 0 && !req.GetForce() {
+		return nil, refusal.Errorf(refusal.NotPossibleNow, "%s has the only copy of %s: start this node again and move the data with `warrenctl volume move`, "+
+			"or use --force to remove the node with this data\n%s", requests.NodeName(node), volumeNames(lost), strings.Join(warnings, "\n"))
 	}
 	t.Delete(node)
 	authority.Remove(t, s, node.GetMeta().GetId(), call.Now)
-	return &warrenv1.DeleteNodeResponse{Node: node}, nil
+	return &warrenv1.DeleteNodeResponse{Node: node, Warnings: warnings}, nil
+}
+
+// lostData describes the volumes that are lost with a node: who uses them, and their latest backups.
+func lostData(j condition.Judge, node *warrenv1.Node, volumes []string) (lines []string) {
+	for c := range j.VolumeCopiesByNode(node.GetMeta().GetId()) {
+		if !slices.Contains(volumes[:min(len(volumes), maxVolumeNames)], c.GetVolumeName()) {
+			continue
+		}
+		line := "volume " + c.GetVolumeName() + " is lost with the node"
+		if len(c.GetSlots()) > 0 {
+			line += ", and " + strings.Join(c.GetSlots(), ", ") + " starts with an empty volume"
+		}
+		if b := slot.LatestBackup(j.Snapshot, c.GetVolumeName(), c); b != nil {
+			line += fmt.Sprintf("; its last backup is from %s: `warrenctl volume restore %s --latest --replace --stop` restores it",
+				j.Time(b.GetAt()), c.GetVolumeName())
+		} else {
+			line += "; no schedule has a backup of it"
+		}
+		lines = append(lines, line)
+	}
+	slices.Sort(lines)
+	return lines
 }
 
 // removedNode returns the record of the node with this id or hostname if it was already removed,
@@ -289,9 +314,9 @@ func onlyCopies(s state.Snapshot, nodeID string) []string {
 	for c := range s.VolumeCopiesByNode(nodeID) {
 		elsewhere := false
 		for other := range s.VolumeCopies(c.GetVolumeId()) {
-			elsewhere = elsewhere || other.GetNodeId() != nodeID && other.GetStored() && !other.GetDeleting() && s.Node(other.GetNodeId()) != nil
+			elsewhere = elsewhere || other.GetNodeId() != nodeID && other.GetStored() && state.Usable(other) && s.Node(other.GetNodeId()) != nil
 		}
-		if c.GetStored() && !c.GetDeleting() && (!elsewhere || hasSlotData(s, c)) {
+		if c.GetStored() && state.Usable(c) && (!elsewhere || hasSlotData(s, c)) {
 			names = append(names, c.GetVolumeName())
 		}
 	}

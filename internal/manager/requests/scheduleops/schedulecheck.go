@@ -3,11 +3,13 @@ package scheduleops
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/cron"
 	"github.com/cuemby/warren/internal/manager/admission"
+	"github.com/cuemby/warren/internal/manager/backup"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/serviceops"
@@ -168,7 +170,12 @@ func mayChange(ctx context.Context, schedule *warrenv1.Schedule) error {
 // ScheduleWarnings returns the warnings that a user should read about a valid spec.
 func ScheduleWarnings(s state.Snapshot, spec *warrenv1.ScheduleSpec) []string {
 	if spec.GetJob() == nil {
-		return specs.SharedBackupSecrets(spec, requests.Programs(s))
+		warnings := specs.SharedBackupSecrets(spec, requests.Programs(s))
+		if to := specs.BackupOf(spec).GetTo(); strings.HasPrefix(to, "/") && backup.IsLocal(to) {
+			warnings = append(warnings, to+" is on a manager's own disk, so each backup is lost with the machine that was the leader "+
+				"at that time: use s3://BUCKET, or a file server that all managers mount")
+		}
+		return warnings
 	}
 	job := specs.ScheduledJob(spec, 1)
 	all := append(serviceops.Warnings(s, job), serviceops.NewWarnings(s, nil, job)...)

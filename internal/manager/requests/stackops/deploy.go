@@ -107,7 +107,7 @@ func (h *Handler) DeployStack(ctx context.Context, req *warrenv1.DeployStackRequ
 // before.
 func (h *Handler) RollBackStack(ctx context.Context, req *warrenv1.RollBackStackRequest) (*warrenv1.RollBackStackResponse, error) {
 	s, name := h.Store.Snapshot(), req.GetName()
-	stack, err := findStack(s, name)
+	stack, err := FindStack(s, name)
 	if err != nil {
 		return nil, err
 	}
@@ -414,7 +414,7 @@ func (h *Handler) DeleteStack(ctx context.Context, req *warrenv1.DeleteStackRequ
 	after, err := h.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
 		stack, volumes := s.Stack(name), stackVolumes(s, name)
 		if stack == nil && (!req.GetVolumes() || len(volumes) == 0) {
-			_, err := findStack(s, name)
+			_, err := FindStack(s, name)
 			return err
 		}
 		if part := partOf(s, name); req.GetOnlyEmpty() && part != "" {

@@ -31,8 +31,8 @@ type Handler struct {
 
 var _ warrenv1connect.StackServiceHandler = (*Handler)(nil)
 
-// findStack returns the stack with the given name, or an error for users.
-func findStack(s state.Snapshot, name string) (*warrenv1.Stack, error) {
+// FindStack returns the stack with the given name, or an error for users.
+func FindStack(s state.Snapshot, name string) (*warrenv1.Stack, error) {
 	if stack := s.Stack(name); stack != nil {
 		return stack, nil
 	}
@@ -114,7 +114,7 @@ func (h *Handler) ListStacks(_ context.Context, req *warrenv1.ListStacksRequest)
 // GetStack implements warrenv1connect.StackServiceHandler.
 func (h *Handler) GetStack(_ context.Context, req *warrenv1.GetStackRequest) (*warrenv1.GetStackResponse, error) {
 	s := h.Store.Snapshot()
-	stack, err := findStack(s, req.GetName())
+	stack, err := FindStack(s, req.GetName())
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +152,7 @@ func stackDeploys(s state.Snapshot, stack string) []*warrenv1.StackDeploy {
 // ListStackDeploys implements warrenv1connect.StackServiceHandler.
 func (h *Handler) ListStackDeploys(_ context.Context, req *warrenv1.ListStackDeploysRequest) (*warrenv1.ListStackDeploysResponse, error) {
 	s := h.Store.Snapshot()
-	if _, err := findStack(s, req.GetName()); err != nil {
+	if _, err := FindStack(s, req.GetName()); err != nil {
 		return nil, err
 	}
 	return &warrenv1.ListStackDeploysResponse{Deploys: stackDeploys(s, req.GetName())}, nil
@@ -161,7 +161,7 @@ func (h *Handler) ListStackDeploys(_ context.Context, req *warrenv1.ListStackDep
 // WatchStack implements warrenv1connect.StackServiceHandler.
 func (h *Handler) WatchStack(ctx context.Context, req *warrenv1.WatchStackRequest, stream warrenv1connect.StackServiceWatchStackServerStream) error {
 	name := req.GetName()
-	if _, err := findStack(h.Store.Snapshot(), name); err != nil {
+	if _, err := FindStack(h.Store.Snapshot(), name); err != nil {
 		return err
 	}
 	sent := map[string]*warrenv1.ServiceEntry{}

@@ -3,20 +3,16 @@ package volumeops
 import (
 	"cmp"
 	"context"
-	"errors"
-	"io"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/id"
 	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
@@ -40,6 +36,11 @@ func (h *Handler) backUp(ctx context.Context, req *warrenv1.BackUpVolumeRequest,
 		return err
 	}
 	c, err := chooseCopy(s, volume, req.GetNode())
+	if node, _ := requests.FindNode(s, req.GetNode()); req.GetNode() != "" {
+		if old := s.VolumeCopy(volume.GetMeta().GetId(), node.GetMeta().GetId()); old.GetSuperseded() && !old.GetDeleting() {
+			c, err = old, nil
+		}
+	}
 	if err != nil {
 		return err
 	}
@@ -117,7 +118,7 @@ func (h *Handler) backUp(ctx context.Context, req *warrenv1.BackUpVolumeRequest,
 
 // findLocalVolume returns the volume with the given name, if the nodes keep its data.
 func findLocalVolume(s state.Snapshot, name string) (*warrenv1.Volume, error) {
-	volume, err := findVolume(s, name)
+	volume, err := FindVolume(s, name)
 	if err == nil && !specs.IsLocalVolume(volume.GetSpec().GetOptions()) {
 		return nil, refusal.NotPossible("volume %s is a file system that the nodes mount (%s): copy the files in this file system directly", name, specs.VolumeOptions(volume.GetSpec().GetOptions()))
 	}
@@ -153,11 +154,11 @@ func chooseCopy(s state.Snapshot, volume *warrenv1.Volume, ref string) (*warrenv
 	return copies[0], nil
 }
 
-// usableCopies returns the copies of a volume that are not marked for deletion, and the hostnames
-// of their nodes, sorted.
+// usableCopies returns the copies of a volume that tasks can use, and the hostnames of their nodes,
+// sorted.
 func usableCopies(s state.Snapshot, volume *warrenv1.Volume) (copies []*warrenv1.VolumeCopy, hosts []string) {
 	for c := range s.VolumeCopies(volume.GetMeta().GetId()) {
-		if !c.GetDeleting() {
+		if state.Usable(c) {
 			copies = append(copies, c)
 			hosts = append(hosts, cmp.Or(s.Hostname(c.GetNodeId()), c.GetNodeId()))
 		}
@@ -219,133 +220,6 @@ func (h *Handler) finish(ctx context.Context, to *relay.Stream) (*warrenv1.Volum
 	return h.receive(ctx, to)
 }
 
-// RestoreVolume implements warrenv1connect.VolumeServiceHandler.
-func (h *Handler) RestoreVolume(ctx context.Context, stream warrenv1connect.VolumeServiceRestoreVolumeServerStream) (*warrenv1.RestoreVolumeResponse, error) {
-	first, err := stream.Receive()
-	if errors.Is(err, io.EOF) {
-		return nil, refusal.Errorf(refusal.Mistake, "the request is empty: send the name of the volume first, then the archive")
-	}
-	if err != nil {
-		return nil, err
-	}
-	start := first.GetStart()
-	if start == nil {
-		return nil, refusal.Errorf(refusal.Mistake, "the first message must contain the name of the volume")
-	}
-	if start.GetAddCopy() && start.GetNode() == "" {
-		return nil, refusal.Errorf(refusal.Mistake, "the node for the new copy is missing: name it with --node")
-	}
-	hold := h.newHold(warrenv1.VolumeOperation_VOLUME_OPERATION_RESTORE)
-	defer hold.release(ctx)
-	volume, c, err := h.reserve(ctx, hold, start)
-	if err != nil {
-		return nil, err
-	}
-	if start.GetStop() {
-		if _, err := hold.stopTasks(ctx, []*warrenv1.VolumeCopy{c}); err != nil {
-			return nil, err
-		}
-	}
-	to, err := h.open(ctx, c.GetNodeId(), &warrenv1.OpenStream{Purpose: &warrenv1.OpenStream_WriteVolume{
-		WriteVolume: &warrenv1.WriteVolumePurpose{Volume: volume, Replace: start.GetReplace()},
-	}})
-	if err != nil {
-		return nil, err
-	}
-	defer to.Close()
-	for msg, err2 := range rpc.Messages(stream) {
-		if err2 != nil {
-			return nil, err2
-		}
-		if msg.GetStart() != nil {
-			return nil, refusal.Errorf(refusal.Mistake, "only the first message may contain the name of the volume")
-		}
-		if err := h.send(ctx, to, &warrenv1.RelayResponse{Data: msg.GetData()}); err != nil {
-			return nil, err
-		}
-	}
-	result, err := h.finish(ctx, to)
-	if err != nil {
-		return nil, err
-	}
-	if err := h.complete(context.WithoutCancel(ctx), hold); err != nil {
-		return nil, err
-	}
-	return &warrenv1.RestoreVolumeResponse{
-		Node: h.Store.Snapshot().Hostname(c.GetNodeId()), Files: result.GetFiles(), SizeBytes: result.GetReadBytes(),
-	}, nil
-}
-
-// reserve finds the copy that a restore replaces, and reserves it for this command (a hold). If the
-// volume has no copy, reserve creates a copy. If the volume does not exist, reserve creates the
-// volume too. A new copy is marked for deletion until it is complete. So it disappears if the
-// restore fails in any way.
-func (h *Handler) reserve(ctx context.Context, hold *volumeHold, start *warrenv1.RestoreVolumeStart) (volume *warrenv1.Volume, c *warrenv1.VolumeCopy, err error) {
-	name := start.GetName()
-	_, err = h.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
-		if err := requests.CheckFormat(s); err != nil {
-			return err
-		}
-		c, hold.created = nil, ""
-		if volume = s.VolumeByName(name); volume == nil {
-			spec := &warrenv1.VolumeSpec{Name: name}
-			if problems := specs.CheckVolume(spec); len(problems) > 0 {
-				return refusal.Errorf(refusal.Mistake, "%s", problems[0].Message)
-			}
-			volume = &warrenv1.Volume{Meta: &warrenv1.Meta{Id: id.New()}, Spec: spec}
-			hold.created = volume.GetMeta().GetId()
-			t.Create(volume)
-		} else if _, err := findLocalVolume(s, name); err != nil {
-			return err
-		} else if c, err = replacedCopy(s, volume, start); err != nil {
-			return err
-		}
-		if c != nil {
-			if err := checkReachable(s, c.GetNodeId()); err != nil {
-				host := cmp.Or(s.Hostname(c.GetNodeId()), c.GetNodeId())
-				return refusal.Errorf(refusal.Away, "%v: start %s again; if it is lost for good, remove it with `warrenctl node rm --force %[2]s`, and then restore the volume on another node", err, host)
-			}
-			if using := copyUsers(s, c); len(using) > 0 && !start.GetStop() {
-				return refusal.NotPossible("volume %s is in use by %s: stop them during the restore with --stop", name, userNames(s, using))
-			}
-			if err := hold.checkFree(s, c); err != nil {
-				return err
-			}
-			state.Update(t, c, func(c *warrenv1.VolumeCopy) { setHold(c, hold.hold) })
-			return nil
-		}
-		node, err := newCopyNode(s, start.GetNode())
-		if err != nil {
-			return err
-		}
-		c, err = hold.create(s, t, volume, node.GetMeta().GetId())
-		return err
-	})
-	return volume, c, err
-}
-
-// replacedCopy returns the copy whose files a restore replaces. If the restore must create a copy,
-// replacedCopy returns nil.
-func replacedCopy(s state.Snapshot, volume *warrenv1.Volume, start *warrenv1.RestoreVolumeStart) (*warrenv1.VolumeCopy, error) {
-	if start.GetNode() == "" {
-		return chooseCopy(s, volume, "")
-	}
-	node, err := requests.FindNode(s, start.GetNode())
-	if err != nil {
-		return nil, err
-	}
-	copies, hosts := usableCopies(s, volume)
-	for _, c := range copies {
-		if c.GetNodeId() == node.GetMeta().GetId() {
-			return c, nil
-		}
-	}
-	if len(copies) > 0 && !start.GetAddCopy() {
-		return nil, refusal.NotPossible("%s has no copy of volume %s: the data is on %s. To give the node a copy of its own, use --add-copy", requests.NodeName(node), volume.GetSpec().GetName(), strings.Join(hosts, ", "))
-	}
-	return nil, nil
-}
-
 // create adds the record of a new copy, whose files a command will write. The record is marked for
 // deletion until the command has completed the copy.
 func (v *volumeHold) create(s state.Snapshot, t *state.Transaction, volume *warrenv1.Volume, nodeID string) (*warrenv1.VolumeCopy, error) {
@@ -399,28 +273,6 @@ func newCopyNode(s state.Snapshot, ref string) (*warrenv1.Node, error) {
 		return nil, refusal.Errorf(refusal.Away, "no node can receive the data: `warrenctl node ls` shows the nodes; their agents may be too old")
 	}
 	return best, nil
-}
-
-// complete ends the reservation of the copies (the hold) after the command has written all files.
-// It also removes their mark for deletion, so that tasks can use the copies.
-func (h *Handler) complete(ctx context.Context, hold *volumeHold) error {
-	_, err := h.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
-		found := false
-		for c := range s.VolumeCopies("") {
-			if hold.stillHolds(c) {
-				found = true
-				state.Update(t, c, func(c *warrenv1.VolumeCopy) {
-					c.Deleting, c.Stored, c.Hold, c.UsedAt = false, true, nil, 0
-					c.DataId, c.BeganEmpty = id.New(), false
-				})
-			}
-		}
-		if !found {
-			return errHoldLost
-		}
-		return nil
-	})
-	return err
 }
 
 // errHoldLost means that a command has lost its reservation of volumes (the hold), because the

@@ -17,6 +17,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
@@ -32,6 +33,7 @@ type Handler struct {
 	Store    *state.Store
 	Write    requests.Writer
 	Exchange *relay.Exchange
+	Backups  Backups
 }
 
 // CreateVolume implements warrenv1connect.VolumeServiceHandler.
@@ -112,7 +114,7 @@ func (h *Handler) ListVolumes(ctx context.Context, req *warrenv1.ListVolumesRequ
 // GetVolume implements warrenv1connect.VolumeServiceHandler.
 func (h *Handler) GetVolume(ctx context.Context, req *warrenv1.GetVolumeRequest) (*warrenv1.GetVolumeResponse, error) {
 	s := h.Store.Snapshot()
-	volume, err := findVolume(s, req.GetName())
+	volume, err := FindVolume(s, req.GetName())
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +123,8 @@ func (h *Handler) GetVolume(ctx context.Context, req *warrenv1.GetVolumeRequest)
 	return &warrenv1.GetVolumeResponse{Entry: entry}, nil
 }
 
-func findVolume(s state.Snapshot, name string) (*warrenv1.Volume, error) {
+// FindVolume returns the volume with the given name.
+func FindVolume(s state.Snapshot, name string) (*warrenv1.Volume, error) {
 	if volume := s.VolumeByName(name); volume != nil {
 		return volume, nil
 	}
@@ -134,6 +137,7 @@ func findVolume(s state.Snapshot, name string) (*warrenv1.Volume, error) {
 // volumeEntry returns a volume with its copies, sorted by hostname, and the services that use it.
 func volumeEntry(j condition.Judge, volume *warrenv1.Volume) *warrenv1.VolumeEntry {
 	s, e := j.Snapshot, &warrenv1.VolumeEntry{Volume: volume, Condition: j.OfVolume(volume)}
+	e.LastBackup = slot.LatestBackup(s, volume.GetSpec().GetName(), nil)
 	for c := range s.VolumeCopies(volume.GetMeta().GetId()) {
 		node := s.Node(c.GetNodeId())
 		e.Copies = append(e.Copies, &warrenv1.VolumeCopyEntry{
@@ -166,7 +170,7 @@ func remove(s state.Snapshot, t *state.Transaction, req *warrenv1.DeleteVolumeRe
 	if known := s.VolumeByName(req.GetName()); len(unknown) > 0 && (known == nil || req.GetNode() != "" && s.VolumeCopy(known.GetMeta().GetId(), unknown[0].GetNodeId()) == nil) {
 		return &warrenv1.DeleteVolumeResponse{Volume: &warrenv1.Volume{Meta: &warrenv1.Meta{Id: unknown[0].GetVolumeId()}, Spec: unknown[0].GetUnknown()}, UnreachableNodes: deleteCopies(s, t, unknown...)}, nil
 	}
-	volume, err := findVolume(s, req.GetName())
+	volume, err := FindVolume(s, req.GetName())
 	if err != nil {
 		return nil, err
 	}

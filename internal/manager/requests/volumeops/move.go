@@ -178,7 +178,7 @@ func movedTogether(s state.Snapshot, c *warrenv1.VolumeCopy) []*warrenv1.VolumeC
 	together := []*warrenv1.VolumeCopy{c}
 	for i := 0; i < len(together); i++ {
 		for other := range s.VolumeCopiesByNode(c.GetNodeId()) {
-			shared := slices.ContainsFunc(other.GetSlots(), func(slot string) bool { return slices.Contains(together[i].GetSlots(), slot) })
+			shared := sharesSlot(other, together[i])
 			known := slices.ContainsFunc(together, func(t *warrenv1.VolumeCopy) bool { return t.GetVolumeId() == other.GetVolumeId() })
 			if shared && !known && !other.GetDeleting() {
 				together = append(together, other)

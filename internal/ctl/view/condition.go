@@ -1,0 +1,124 @@
+package view
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cuemby/warren/internal/ctl/output"
+	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/texts"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// judged is an entry of a list whose condition the managers have computed.
+type judged interface{ GetCondition() *warrenv1.Condition }
+
+// withConditions appends the columns CONDITION and CAUSE to a table that has a row for each entry. While
+// no entry has a problem, only the wide table shows them.
+func withConditions[T judged](t *output.Table, entries []T) *output.Table {
+	well := !slices.ContainsFunc(entries, func(e T) bool { return specs.IsProblem(e.GetCondition().GetState()) })
+	t.Columns = append(t.Columns,
+		output.Column{Title: "CONDITION", Key: "Condition", Wide: well},
+		output.Column{Title: "CAUSE", Key: "Cause", Wide: well, Elastic: true})
+	for i, e := range entries {
+		c := e.GetCondition()
+		t.Rows[i].Cells = append(t.Rows[i].Cells, output.Cell{Text: capital(conditionState(c)), Colour: conditionColour(c)}, cell(c.GetReason()))
+	}
+	return t
+}
+
+// conditionState returns the state of a condition as a word. It is empty if the manager is too old to
+// report conditions.
+func conditionState(c *warrenv1.Condition) string {
+	if c == nil {
+		return ""
+	}
+	return texts.Enum(c.GetState())
+}
+
+func conditionColour(c *warrenv1.Condition) output.Colour {
+	switch c.GetState() {
+	case warrenv1.ConditionState_CONDITION_STATE_WORKING, warrenv1.ConditionState_CONDITION_STATE_COMPLETED:
+		return output.Good
+	case warrenv1.ConditionState_CONDITION_STATE_CHANGING, warrenv1.ConditionState_CONDITION_STATE_DEGRADED:
+		return output.Warning
+	case warrenv1.ConditionState_CONDITION_STATE_DOWN, warrenv1.ConditionState_CONDITION_STATE_FAILED:
+		return output.Bad
+	}
+	return 0
+}
+
+// lasting describes a condition without its reason: "down for 4 minutes".
+func lasting(c *warrenv1.Condition, now time.Time) string {
+	switch state := c.GetState(); {
+	case c.GetSince() == nil:
+		return conditionState(c)
+	case state == warrenv1.ConditionState_CONDITION_STATE_COMPLETED || state == warrenv1.ConditionState_CONDITION_STATE_FAILED:
+		return conditionState(c) + " " + Ago(c.GetSince(), now)
+	}
+	return conditionState(c) + " for " + Lasting(max(0, now.Sub(c.GetSince().AsTime())))
+}
+
+// Condition describes a condition in one line, or returns "" for nil.
+func Condition(c *warrenv1.Condition, now time.Time) string {
+	return lasting(c, now) + texts.WithPrefix(": ", output.OneLine(c.GetReason()))
+}
+
+// affected lists the objects that are down or degraded with another one.
+func affected(c *warrenv1.Condition) string {
+	var named []string
+	for _, o := range c.GetAffected() {
+		named = append(named, fmt.Sprintf("%s %s (%s)", Object(o.GetObject()), output.OneLine(o.GetName()), texts.Enum(o.GetState())))
+	}
+	if more := int(c.GetAffectedCount()) - len(named); more > 0 {
+		named = append(named, fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(named, ", ")
+}
+
+// SystemProblem is an object that is degraded, down or failed.
+type SystemProblem struct {
+	Kind   string     `json:"kind"`
+	Name   string     `json:"name"`
+	State  string     `json:"state"`
+	Since  *time.Time `json:"since,omitempty"`
+	Reason string     `json:"reason"`
+	Remedy string     `json:"remedy,omitempty"`
+
+	line string
+}
+
+// problems returns the problems of a cluster: first those of machines, which often cause the others.
+func (f Facts) problems(now time.Time) []SystemProblem {
+	all := []SystemProblem{}
+	add := func(kind, name string, c *warrenv1.Condition) {
+		if !specs.IsProblem(c.GetState()) {
+			return
+		}
+		p := SystemProblem{Kind: kind, Name: name, State: conditionState(c), Reason: c.GetReason(), Remedy: c.GetRemedy()}
+		if c.GetSince() != nil {
+			p.Since = new(c.GetSince().AsTime())
+		}
+		p.line = kind + " " + name + ", " + Condition(c, now)
+		all = append(all, p)
+	}
+	for _, m := range f.Cluster.GetManagers() {
+		add("manager", cmp.Or(m.GetHostname(), m.GetId()), m.GetCondition())
+	}
+	for _, e := range f.Nodes {
+		add("node", nodeName(e.GetNode().GetFacts().GetHostname(), e.GetNode().GetMeta().GetId()), e.GetCondition())
+	}
+	for _, e := range f.Volumes {
+		add("volume", e.GetVolume().GetSpec().GetName(), e.GetCondition())
+	}
+	for _, e := range f.Services {
+		// A job that has failed is a result, which its user or its schedule has received.
+		if !specs.JobEnded(e.GetService()) {
+			add("service", e.GetService().GetSpec().GetName(), e.GetCondition())
+		}
+	}
+	return all
+}

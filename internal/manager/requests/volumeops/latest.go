@@ -1,0 +1,109 @@
+package volumeops
+
+import (
+	"context"
+	"io"
+	"iter"
+	"time"
+
+	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/slot"
+	"github.com/cuemby/warren/internal/manager/state"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
+)
+
+// Backups reads the backups that schedules have written.
+type Backups interface {
+	// Open returns the decrypted content of a backup, wherever its file is.
+	Open(ctx context.Context, schedule string, run uint64) (io.ReadCloser, error)
+	// OpenLocal returns the encrypted file of a backup on this manager's disk.
+	OpenLocal(ctx context.Context, schedule string, run uint64) (io.ReadCloser, error)
+}
+
+// RestoreLatestBackup implements warrenv1connect.VolumeServiceHandler.
+func (h *Handler) RestoreLatestBackup(ctx context.Context, req *warrenv1.RestoreLatestBackupRequest,
+	stream warrenv1connect.VolumeServiceRestoreLatestBackupServerStream,
+) error {
+	r := h.newRestore(req.GetStart())
+	if err := r.chooseBackup(h.Store.Snapshot()); err != nil {
+		return err
+	}
+	// Open the backup first, so that no task is stopped for a backup that cannot be read.
+	content, err := h.Backups.Open(ctx, r.backup.GetSchedule(), r.backup.GetRun())
+	if err != nil {
+		return refusal.NotPossible("cannot read the backup %s: %v", r.backup.GetFile(), err)
+	}
+	defer content.Close()
+	sent, shown := int64(0), time.Time{}
+	result, err := r.run(ctx, func(yield func([]byte, error) bool) {
+		for data, err := range parts(content) {
+			if err != nil {
+				err = refusal.NotPossible("cannot read the backup %s, so the volume is unchanged: %v", r.backup.GetFile(), err)
+			} else if time.Since(shown) >= progressPause {
+				shown, err = time.Now(), stream.Send(&warrenv1.RestoreLatestBackupResponse{Backup: r.backup, SentBytes: sent})
+			}
+			if sent += int64(len(data)); !yield(data, err) {
+				return
+			}
+		}
+	})
+	if err != nil {
+		return err
+	}
+	return stream.Send(&warrenv1.RestoreLatestBackupResponse{Backup: r.backup, SentBytes: sent, Result: result, Resumed: r.resumed})
+}
+
+// chooseBackup sets the backup to restore. It fails if there is none, or if the user has not allowed
+// that it replaces data.
+func (r *volumeRestore) chooseBackup(s state.Snapshot) (err error) {
+	name := r.start.GetName()
+	var c *warrenv1.VolumeCopy
+	if volume := s.VolumeByName(name); volume != nil {
+		if c, err = replacedCopy(s, volume, r.start); err != nil {
+			return err
+		}
+	}
+	if r.backup = slot.LatestBackup(s, name, c); r.backup == nil {
+		return refusal.NotFound("no schedule has written a backup of volume %s: `warrenctl schedule ls` lists the schedules; "+
+			"to restore another backup, name its file instead of --latest", name)
+	}
+	if c.GetStored() && !r.start.GetReplace() {
+		return r.needsConsent(s, c)
+	}
+	return nil
+}
+
+// ReadBackupFile implements warrenv1connect.VolumeServiceHandler.
+func (h *Handler) ReadBackupFile(ctx context.Context, req *warrenv1.ReadBackupFileRequest,
+	stream warrenv1connect.VolumeServiceReadBackupFileServerStream,
+) error {
+	file, err := h.Backups.OpenLocal(ctx, req.GetSchedule(), req.GetRun())
+	if err != nil {
+		return refusal.NotPossible("%v", err)
+	}
+	defer file.Close()
+	for data, err := range parts(file) {
+		if err == nil {
+			err = stream.Send(&warrenv1.ReadBackupFileResponse{Data: data})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// parts yields the content of a reader, in parts that fit into a message.
+func parts(from io.Reader) iter.Seq2[[]byte, error] {
+	const size = 256 << 10
+	return func(yield func([]byte, error) bool) {
+		for {
+			// Each part has its own buffer, because the relay sends it later.
+			data, err := io.ReadAll(io.LimitReader(from, size))
+			if len(data) == 0 && err == nil || !yield(data, err) || err != nil {
+				return
+			}
+		}
+	}
+}
