@@ -97,7 +97,7 @@ func (r readiness) check(ctx context.Context, procedure string) error {
 	if r.rules[procedure].GetUninitialized() {
 		return nil
 	}
-	if forward.Stale(ctx) { // answered from this manager's own state, and marked as stale
+	if forward.Stale(ctx) || r.rules[procedure].GetHere() { // answered from this manager's own state
 		return r.membership.HasState()
 	}
 	return r.membership.Ready(ctx)
