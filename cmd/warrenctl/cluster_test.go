@@ -6,6 +6,8 @@ import (
 	"net"
 	"net/http"
 	"os/user"
+	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -88,6 +90,14 @@ func steerManager(ts *testscript.TestScript, _ bool, args []string) {
 		ts.Check(c.Restart())
 	case "break":
 		c.Proxy.Break()
+	case "without": // the calls with these names, like an earlier version
+		c.Proxy.Intercept(func(w http.ResponseWriter, r *http.Request) bool {
+			unknown := slices.Contains(args[1:], path.Base(r.URL.Path))
+			if unknown {
+				http.NotFound(w, r)
+			}
+			return unknown
+		})
 	case "conflict":
 		n, err := strconv.Atoi(args[1])
 		ts.Check(err)

@@ -191,11 +191,14 @@ func TestClusterProblems(t *testing.T) {
 		after   time.Duration
 		want    string
 	}{
-		"one of three managers is away":    {managers(3, 1), condition.RebootTime, "no other manager can fail: of 3 managers, m1 is down"},
-		"it restarts":                      {managers(3, 1), condition.RebootTime - time.Second, ""},
-		"one of five":                      {managers(5, 1), time.Hour, ""},
-		"two of five":                      {managers(5, 2), time.Hour, "of 5 managers, m1 is down, m2 is down"},
-		"two managers":                     {managers(2, 0), time.Hour, ""},
+		"one of three managers is away": {managers(3, 1), condition.RebootTime, "no other manager can fail: of 3 managers, m1 is down"},
+		"it restarts":                   {managers(3, 1), condition.RebootTime - time.Second, ""},
+		"one of five":                   {managers(5, 1), time.Hour, ""},
+		"two of five":                   {managers(5, 2), time.Hour, "of 5 managers, m1 is down, m2 is down"},
+		"two managers":                  {managers(2, 0), time.Hour, ""},
+		"full disk of the only manager": {[]state.Object{manager("m1", func(m *statev1.Member) {
+			m.Disk = &warrenv1.ManagerDisk{State: warrenv1.ManagerDiskState_MANAGER_DISK_STATE_FULL, Path: "/data", Since: at(0)}
+		})}, time.Minute, "manager m1 is degraded: the disk of /data is full"},
 		"one manager":                      {managers(1, 0), time.Hour, ""},
 		"certificate of a manager":         {managers(1, 0), 28 * 24 * time.Hour, "the certificate of manager m1 was not renewed, and expires on 2000-01-31 at"},
 		"certificate that will be renewed": {managers(1, 0), 24 * 24 * time.Hour, ""},

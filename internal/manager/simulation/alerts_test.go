@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"path"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -136,6 +137,53 @@ func TestAlertsArriveOnceDespiteNewLeaders(t *testing.T) {
 		resign = send()
 		expect("there is another leader", 30*time.Minute)
 		resign()
+	})
+}
+
+// The real control loops deploy, update and move a stack. Only the loss of a machine needs a person.
+func TestNoAlertsForPlannedChanges(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, w *world) {
+		for subscribed := false; !subscribed; {
+			change := state.New(time.Now())
+			state.Update(change, w.store.Snapshot().Cluster(), func(c *warrenv1.Cluster) { c.Spec.Alerts = opsReceiver() })
+			subscribed = w.propose(change)
+		}
+		ops := &inbox{}
+		receiver := &wire{handler: ops}
+		defer func(before http.RoundTripper) { http.DefaultTransport = before }(http.DefaultTransport)
+		http.DefaultTransport = receiver
+		defer receiver.calls.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		var worker sync.WaitGroup
+		defer worker.Wait()
+		defer cancel()
+		worker.Go(func() { _ = newAlertWorker(w.store, w.manager.proposer, "https://ops.example.com").Run(ctx) })
+		quiet := func(what string) {
+			t.Helper()
+			w.expect(what, w.converged("db", "migrate", "web"))
+			time.Sleep(15 * time.Minute)
+			if got := ops.take(); len(got) > 0 {
+				t.Errorf("%s: received %q", what, got)
+			}
+		}
+		w.shop(false)
+		quiet("the first deploy")
+		w.deploy(map[string]string{"db": goodImage + ":1", "migrate": onceImage + ":1", "web": goodImage + ":1"})
+		quiet("an update")
+		w.change("web", func(s *warrenv1.Service) { s.Spec.GetReplicated().Replicas += 2 })
+		quiet("more replicas")
+		home, _ := w.agentOf("db", 1)
+		other := w.agents[(slices.Index(w.agents, home)+1)%len(w.agents)]
+		w.edit(other.id, func(n *warrenv1.Node) { n.Spec.Availability = warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN })
+		quiet("a drain")
+		other.crash(5 * time.Minute)
+		quiet("the loss of the drained machine")
+
+		home.crash(time.Hour)
+		time.Sleep(20 * time.Second)
+		if got := strings.Join(ops.take(), "\n"); !strings.Contains(got, "down with it: service db\nproblem: service db is down") {
+			t.Errorf("a machine is lost: received %q", got)
+		}
 	})
 }
 
