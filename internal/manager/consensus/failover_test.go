@@ -25,8 +25,7 @@ func TestSilentLeaderReplacedWithinThreeSeconds(t *testing.T) {
 					t.Fatal(err)
 				}
 				began := time.Now()
-				c.network.MendAll()
-				leader.stop()
+				c.network.Isolate(leader.id)
 				next := c.leader(leader.id)
 				if err := next.create("n" + time.Now().String()); err != nil {
 					t.Fatal(err)
@@ -35,6 +34,8 @@ func TestSilentLeaderReplacedWithinThreeSeconds(t *testing.T) {
 				if _, cause, previous := next.Election(); cause != statev1.ElectionCause_ELECTION_CAUSE_LEADER_SILENT || previous != leader.id {
 					t.Errorf("got cause %v after leader %q", cause, previous)
 				}
+				leader.stop()
+				c.network.MendAll()
 				back := c.start(leader.id)
 				if err := back.AwaitApplied(t.Context(), c.leader().store.Snapshot().Index()); err != nil {
 					t.Fatal(err)
