@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/cuemby/warren/internal/manager/refusal"
@@ -10,10 +11,21 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// checkHooks refuses the first hooks of a service while the managers run different versions. A leader
-// that does not know hooks would send the tasks to agents that ignore them.
+// newFeatures are newer than the newest data format, so the format does not show that all managers
+// know them.
+var newFeatures = []warrenv1.AgentFeature{
+	warrenv1.AgentFeature_AGENT_FEATURE_HOOKS, warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET_READ_ALL,
+}
+
+// checkHooks refuses a service's first use of hooks, or of another one of newFeatures, while the managers
+// run different versions. A leader that does not know a feature would send the tasks to agents that
+// ignore it.
 func checkHooks(s state.Snapshot, before, spec *warrenv1.ServiceSpec) error {
-	if !specs.HasHooks(spec.GetTask()) || specs.HasHooks(before.GetTask()) || spec.GetLabels()[specs.ScheduleLabel] != "" {
+	had, has := specs.Features(before.GetTask()), specs.Features(spec.GetTask())
+	added := slices.IndexFunc(newFeatures, func(f warrenv1.AgentFeature) bool {
+		return slices.Contains(has, f) && !slices.Contains(had, f)
+	})
+	if added < 0 || spec.GetLabels()[specs.ScheduleLabel] != "" {
 		return nil
 	}
 	var first *statev1.Member
@@ -24,7 +36,7 @@ func checkHooks(s state.Snapshot, before, spec *warrenv1.ServiceSpec) error {
 		if m.GetVersion() != first.GetVersion() {
 			return refusal.Errorf(refusal.NotPossibleNow,
 				"%s can be used when all managers run the same version, but %s and %s differ: upgrade the older one",
-				specs.FeatureName(warrenv1.AgentFeature_AGENT_FEATURE_HOOKS), first.GetHostname(), m.GetHostname())
+				specs.FeatureName(newFeatures[added]), first.GetHostname(), m.GetHostname())
 		}
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/rpc"
+	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -268,4 +269,15 @@ func TestOperatorsCannotChangeLabelsOfProgramsWithHostAccess(t *testing.T) {
 		refused(t, err, connect.CodePermissionDenied, "reserves for admins")
 	}
 	must(s, s.services.ScaleService, &warrenv1.ScaleServiceRequest{Ref: "agent", Replicas: 3})
+}
+
+// An older leader does not know read-all, and an older agent would mount the node's Docker instead.
+func TestReadAllNeedsManagersOfOneVersion(t *testing.T) {
+	s := serve(t, &statev1.Member{Meta: &warrenv1.Meta{Id: "m1"}, Hostname: "m1", Version: "2"},
+		&statev1.Member{Meta: &warrenv1.Meta{Id: "m2"}, Hostname: "m2", Version: "1"})
+	_, err := s.create("tool", func(s *warrenv1.ServiceSpec) {
+		s.Task.Container.DockerSocket = warrenv1.DockerSocket_DOCKER_SOCKET_READ_ALL
+	})
+	refused(t, err, connect.CodeFailedPrecondition, "--docker-socket read-all", "upgrade the older one")
+	s.startTool(warrenv1.DockerSocket_DOCKER_SOCKET_READ)
 }
