@@ -95,7 +95,7 @@ func Managers(managers []*warrenv1.Manager, now time.Time) *output.Table {
 			},
 		})
 	}
-	return t
+	return withConditions(t, managers)
 }
 
 func managerColour(m *warrenv1.Manager) output.Colour {

@@ -315,6 +315,9 @@ func (p System) managerWarnings(c *warrenv1.GetClusterResponse, nodes int) (said
 		said = append(said, fmt.Sprintf("the quorum is lost: %d of %d managers are reachable, %d are needed: start the others, or see `warrenctl cluster recover --help`", p.Reachable, voters, p.Quorum))
 	case voters == 1 && nodes > 1:
 		said = append(said, "there is one manager: if it fails, nothing can be changed until it is back; with three managers, one can fail")
+	case voters > 1 && withDiskProblem(c) > 0 && spare <= withDiskProblem(c):
+		said = append(said, fmt.Sprintf("no other manager can fail: %d are needed, and %d of the %d reachable ones have a disk problem",
+			p.Quorum, withDiskProblem(c), p.Reachable))
 	case voters > 1 && spare == 0:
 		said = append(said, fmt.Sprintf("no other manager can fail: %d of %d are reachable, and %d are needed", p.Reachable, voters, p.Quorum))
 	}

@@ -60,6 +60,12 @@ func TestSystemInfoWarnings(t *testing.T) {
 			f.Cluster.Managers = append(f.Cluster.Managers, &warrenv1.Manager{Hostname: "m4", Voter: true, Reachable: true, Version: "1.0.0"})
 			f.Cluster.Quorum, f.Cluster.ManagersReachable = 3, 4
 		}, []string{"4 managers tolerate no more failures than 3"}},
+		"a full disk leaves no spare": {
+			func(f *view.Facts) {
+				f.Cluster.Managers[1].Disk = &warrenv1.ManagerDisk{State: warrenv1.ManagerDiskState_MANAGER_DISK_STATE_FULL}
+			},
+			[]string{"no other manager can fail: 2 are needed, and 1 of the 3 reachable ones have a disk problem"},
+		},
 		"no manager to spare": {func(f *view.Facts) { f.Cluster.ManagersReachable = 2 }, []string{"no other manager can fail: 2 of 3 are reachable, and 2 are needed"}},
 		"no quorum":           {func(f *view.Facts) { f.Cluster.ManagersReachable = 1 }, []string{"the quorum is lost: 1 of 3"}},
 		"one manager": {func(f *view.Facts) {

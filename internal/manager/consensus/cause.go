@@ -30,7 +30,7 @@ func (w *watcher) recordLoss(n *Node, next raft.ServerID) {
 	case next != "" && next != n.id:
 		w.loss = loss{}
 	case before == "" || before == w.loss.leader: // the loss is already recorded
-	case before != n.id && time.Since(n.raft.LastContact()) >= n.options.electionTimeout()-time.Millisecond:
+	case before != n.id && time.Since(n.raft.LastContact()) > n.options.electionTimeout()/2: // another member may notice it first
 		w.loss = loss{before, statev1.ElectionCause_ELECTION_CAUSE_LEADER_SILENT}
 	default:
 		w.loss = loss{leader: before}
