@@ -29,8 +29,12 @@ type reporter func(at moment, format string, args ...any)
 // checks lists the checks in the order of docs/design/drill.md.
 var checks = []func(*timeline, reporter){checkWrites, checkCommands, checkTruth, checkResults, checkResources}
 
-// violations runs all checks.
-func violations(t *timeline) (found []violation) {
+// violations runs all checks, and returns the violations that count.
+func violations(t *timeline) []violation {
+	return slices.DeleteFunc(allViolations(t), t.overloaded)
+}
+
+func allViolations(t *timeline) (found []violation) {
 	for i, check := range checks {
 		check(t, func(at moment, format string, args ...any) {
 			found = append(found, violation{i + 1, at, fmt.Sprintf(format, args...)})

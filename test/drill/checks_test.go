@@ -124,6 +124,16 @@ func TestChecks(t *testing.T) {
 		}, 0, ""},
 		"expectation": {func(t *timeline) { t.expectations = []expectation{{what: "it works", problem: "no"}} }, 4, "expected that it works"},
 
+		"failure in an overload": {func(t *timeline) {
+			t.requests[15].failed, t.overloads = api, []span{{10 * second, 15 * second}}
+		}, 0, ""},
+		"failure in the round after an overload": {func(t *timeline) {
+			t.requests[50].failed, t.overloads = api, []span{{10 * second, 15 * second}}
+		}, 2, "while nothing was done"},
+		"lost write in an overload": {func(t *timeline) {
+			t.stored[db][15], t.overloads = false, []span{{10 * second, 15 * second}}
+		}, 1, "lost 1"},
+
 		"goroutines leak": {func(t *timeline) { t.after.figures["goroutines of warren-agent"] = 400 }, 5, "300 at the beginning"},
 		"rule left":       {func(t *timeline) { t.after.figures["rules of m1"]++ }, 5, "rules of m1"},
 		"rule missing":    {func(t *timeline) { t.after.figures["rules of m1"]-- }, 5, "rules of m1"},

@@ -75,12 +75,13 @@ func (d *drill) run(ctx context.Context, planner *planner) error {
 	if err := d.setUp(ctx); err != nil {
 		return err
 	}
+	background.Go(func() { d.watchHost(ctx) })
+	background.Go(func() { d.observe(ctx) })
 	writing, stopWriting := context.WithCancel(ctx)
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	defer stopWriting()
 	clients.Go(func() { d.clients.run(writing) })
-	background.Go(func() { d.observe(ctx) })
 
 	if err := d.arrange(ctx); err != nil {
 		return err
@@ -251,11 +252,18 @@ func (d *drill) readBack(ctx context.Context) error {
 func (d *drill) conclude(ctx context.Context, failure error) error {
 	found, text := ask(d.recorder, violations), ask(d.recorder, render)
 	d.save("timeline.txt", text)
+	d.with(func(t *timeline) {
+		fmt.Printf("%s  %d faults, %d commands, %d requests, %d alerts, %d remedies.\n",
+			clock(d.now()), len(t.faults), len(t.commands), len(t.requests), len(t.alerts), len(t.trials))
+		if calm, all := t.calmRounds(); calm < all {
+			fmt.Printf("The host was overloaded in %d of %d rounds, in which checks 2 to 4 do not count.\n", all-calm, all)
+			if calm == 0 && failure == nil {
+				failure = errors.New("no round counts: stop other work on this host")
+			}
+		}
+	})
 	if failure == nil && len(found) == 0 {
-		d.with(func(t *timeline) {
-			fmt.Printf("%s  All checks have passed: %d faults, %d commands, %d requests, %d alerts, %d remedies.\n",
-				clock(d.now()), len(t.faults), len(t.commands), len(t.requests), len(t.alerts), len(t.trials))
-		})
+		fmt.Println("All checks have passed.")
 		return nil
 	}
 	for _, m := range d.lab.Machines() {

@@ -66,8 +66,15 @@ func render(t *timeline) string {
 	for _, name := range slices.Sorted(maps.Keys(t.after.figures)) {
 		add(t.after.at, "%s: from %.0f to %.0f", name, t.before.figures[name], t.after.figures[name])
 	}
-	for _, v := range violations(t) {
-		lines = append(lines, line{v.at, v.String()})
+	for _, s := range t.overloads {
+		add(s.from, "the host is overloaded")
+	}
+	for _, v := range allViolations(t) {
+		if t.overloaded(v) {
+			add(v.at, "not counted because of the overload, check %d: %s", v.check, v.text)
+		} else {
+			lines = append(lines, line{v.at, v.String()})
+		}
 	}
 	slices.SortStableFunc(lines, func(a, b line) int { return cmp.Compare(a.at, b.at) })
 	var text strings.Builder

@@ -33,6 +33,8 @@ type timeline struct {
 	expectations []expectation
 	// recoveries contains, for each round, the moment at which everything worked again.
 	recoveries []moment
+	// overloads contains the spans in which the host gave the machines too little processor time.
+	overloads []span
 	// stored contains the numbers that were read back at the end, by the service that stores them.
 	stored map[string]map[int]bool
 	// The resources in use before the first round, and after the last one.
