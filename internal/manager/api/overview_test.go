@@ -5,8 +5,10 @@ import (
 	"maps"
 	"math/rand/v2"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
@@ -31,6 +33,9 @@ func (p page) receive(m *warrenv1.WatchOverviewResponse) {
 	}
 	for _, t := range m.GetTasks() {
 		p[t.GetId()] = t
+	}
+	for _, manager := range m.GetManagers() {
+		p[manager.GetId()] = manager
 	}
 	for _, id := range m.GetRemoved() {
 		delete(p, id)
@@ -122,4 +127,28 @@ func TestOverviewFollowsChanges(t *testing.T) {
 			t.Errorf("%s: the page shows %v, and a new one %v", id, live[id], want)
 		}
 	}
+}
+
+// A condition that depends on the time changes on the page, although the state does not change.
+func TestOverviewFollowsTime(t *testing.T) {
+	web := statetest.Replicated("web", 1)
+	restarting := statetest.Task("task000000000001", "web", 1, firstNode, statetest.In(warrenv1.TaskState_TASK_STATE_STARTING))
+	r := serveTLS(t, statetest.Node(firstNode), web, statetest.Revision(web))
+	overview := warrenv1connect.NewOverviewServiceClient(rpc.NewClient(r.locally(nil), "http://manager"))
+	stream, err := rpctest.Read(overview.WatchOverview(t.Context(), &warrenv1.WatchOverviewRequest{}))
+	if err != nil || !stream.Receive() {
+		t.Fatal(err, stream.Err())
+	}
+	defer func() { _ = stream.Close() }()
+	// A restart counts as down after 10 s.
+	restarting.Status.Attempt, restarting.Status.Since = 2, timestamppb.New(time.Now().Add(-9*time.Second))
+	statetest.Put(t, r.store, restarting)
+	for stream.Receive() {
+		for _, s := range stream.Msg().GetServices() {
+			if s.GetCondition().GetState() == warrenv1.ConditionState_CONDITION_STATE_DOWN {
+				return
+			}
+		}
+	}
+	t.Fatal(stream.Err())
 }

@@ -290,7 +290,7 @@ func register(o Options, server *connect.Server, explain *explainService) {
 		Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Held: o.HeldImages,
 		Checker: cmp.Or(o.NewerImages, newerimages.NewChecker(imageops.ClusterLogins(o.Store, o.Authority))),
 	})
-	warrenv1connect.RegisterOverviewServiceHandler(server, &overview.Handler{Store: o.Store})
+	warrenv1connect.RegisterOverviewServiceHandler(server, &overview.Handler{Store: o.Store, Membership: o.Membership})
 	warrenv1connect.RegisterAlertServiceHandler(server, &alertops.Handler{Store: o.Store, Write: write, Authority: o.Authority})
 	warrenv1connect.RegisterEventServiceHandler(server, &eventService{log: o.Events})
 	warrenv1connect.RegisterSessionServiceHandler(server, o.Sessions)

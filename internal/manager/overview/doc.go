@@ -1,5 +1,7 @@
 // Package overview sends dashboards a summary of the whole cluster, and then what changes.
 //
-// A watcher remembers what it has sent, so that a change which the summaries do not show, such as a
-// node's heartbeat, sends nothing.
+// A change of one object can change the conditions of many others, and so can the time. So the
+// package summarizes the whole state again after each change, once for all open pages, and at a
+// limited rate (view.go). Each page receives only the summaries that differ from those it has
+// (overview.go).
 package overview

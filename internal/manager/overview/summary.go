@@ -2,6 +2,7 @@ package overview
 
 import (
 	"cmp"
+	"fmt"
 
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/condition"
@@ -43,7 +44,53 @@ func summarizeService(j condition.Judge, service *warrenv1.Service) *warrenv1.Se
 		Id: service.GetMeta().GetId(), Name: spec.GetName(), Stack: spec.GetLabels()[specs.StackLabel], Kind: kind,
 		Image: spec.GetTask().GetContainer().GetImage(), Progress: p, Condition: j.OfService(service, p),
 		Rollout: service.GetRollout().GetState(), Revision: service.GetRevision(), Job: job,
+		Ports: ports(service), Routes: routes(spec),
 	}
+}
+
+// ports returns the published ports of a service as text, with the numbers that Warren has chosen.
+func ports(service *warrenv1.Service) (all []string) {
+	add := func(published, target uint32, protocol warrenv1.Protocol) {
+		text := fmt.Sprintf("%d:%d", published, target)
+		if protocol == warrenv1.Protocol_PROTOCOL_UDP {
+			text += "/udp"
+		}
+		if published != 0 {
+			all = append(all, text)
+		}
+	}
+	for _, p := range service.GetEndpoint().GetPorts() {
+		add(p.GetPublished(), p.GetTarget(), p.GetProtocol())
+	}
+	for _, p := range service.GetSpec().GetTask().GetHostPorts() {
+		add(p.GetPublished(), p.GetTarget(), p.GetProtocol())
+	}
+	return all
+}
+
+func routes(spec *warrenv1.ServiceSpec) (all []string) {
+	for _, r := range spec.GetRoutes() {
+		scheme := "http://"
+		if specs.NeedsCertificate(r) {
+			scheme = "https://"
+		}
+		all = append(all, scheme+specs.RouteAddress(r))
+	}
+	return all
+}
+
+func summarizeStack(j condition.Judge, stack *warrenv1.Stack) *warrenv1.StackSummary {
+	name := stack.GetMeta().GetId()
+	return &warrenv1.StackSummary{Id: "stack/" + name, Name: name, Deploy: stack.GetDeploy(), Condition: j.OfStack(stack)}
+}
+
+func summarizeVolume(j condition.Judge, volume *warrenv1.Volume) *warrenv1.VolumeSummary {
+	id := volume.GetMeta().GetId()
+	summary := &warrenv1.VolumeSummary{Id: "volume/" + id, Name: volume.GetSpec().GetName(), Condition: j.OfVolume(volume)}
+	for c := range j.VolumeCopies(id) {
+		summary.NodeIds = append(summary.NodeIds, c.GetNodeId())
+	}
+	return summary
 }
 
 func summarizeTask(s state.Snapshot, t *warrenv1.Task) *warrenv1.TaskSummary {
