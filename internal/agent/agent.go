@@ -349,7 +349,10 @@ func (a *agent) start(ctx context.Context) (err error) {
 		}
 	})
 	a.inside = inside{
-		Meter: usage.New(usage.Sources{Tasks: a.tasks.Tasks, Container: a.runtime.Usage, Disk: a.runtime.DiskUsage}),
+		Meter: usage.New(usage.Sources{
+			Tasks: a.tasks.Tasks, Container: a.runtime.Usage, Disk: a.runtime.DiskUsage,
+			Requests: func() map[string]usage.Requests { return a.ingress.AnsweredRequests() },
+		}),
 		Keeper: storage.New(storage.Options{
 			Engine: a.runtime, Tasks: a.tasks.Tasks, Retention: a.ImageRetention,
 			DataDir: a.DataDir, OutputDir: a.outputDir(), VolumeDir: a.volumes.Dir(), NamedVolumeDir: a.volumes.NamedDir(), Output: a.output, Logger: a.Logger,

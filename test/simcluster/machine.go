@@ -2,6 +2,8 @@ package simcluster
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -80,7 +82,27 @@ func (m *machine) usage(what *warrenv1.UsagePurpose) *warrenv1.NodeUsage {
 			NanoCpus: 1e8, MemoryBytes: 64 << 20, LimitMemoryBytes: 128 << 20, ReceivedPerSecond: &received, SentPerSecond: &sent,
 		})
 	}
+	if what.GetByService() {
+		m.sumServices(u, what.GetServiceId())
+	}
 	return u
+}
+
+// sumServices replaces the usage of tasks by that of their services. If the node runs warren-ingress, it
+// answers 12 requests a second for the requested service, and 3 of them fail.
+func (m *machine) sumServices(u *warrenv1.NodeUsage, requested string) {
+	of := map[string]*warrenv1.ServiceUsage{}
+	if m.node.ingress.version() != "" && m.node.network.hasRoutes(requested) {
+		of[requested] = &warrenv1.ServiceUsage{ServiceId: requested, RequestsPerSecond: 12, ErrorsPerSecond: 3}
+	}
+	for _, t := range u.GetTasks() {
+		if of[t.GetServiceId()] == nil {
+			of[t.GetServiceId()] = &warrenv1.ServiceUsage{ServiceId: t.GetServiceId()}
+		}
+		of[t.GetServiceId()].NanoCpus += t.GetNanoCpus()
+		of[t.GetServiceId()].MemoryBytes += t.GetMemoryBytes()
+	}
+	u.Tasks, u.Services = nil, slices.Collect(maps.Values(of))
 }
 
 // unused returns the description of an image that no task uses, so that a test can prune it.

@@ -15,6 +15,7 @@ func (h *Hub) writeAccess(all *warrenv1.AccessLines) {
 	}
 	h.mu.Lock()
 	services := h.source
+	h.countAnswered(all.GetLines())
 	h.mu.Unlock()
 	h.logging.Lock()
 	defer h.logging.Unlock()

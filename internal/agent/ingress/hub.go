@@ -88,6 +88,7 @@ type Hub struct {
 	certificates map[string]*warrenv1.CertificateState
 	renewals     uint64 // the number of the last renewal
 	requests     map[requestSource]*keptRequests
+	answered     map[string]Answered // by the id of the service
 
 	// logging protects the writers of access logs. While lines are written, which can take long on
 	// a slow disk, changes of tasks must not wait. Lock it after mu.
@@ -103,8 +104,8 @@ func New(o Options) *Hub {
 	return &Hub{
 		Options: o, stopping: make(chan struct{}), version: string(version), settingsReceived: received,
 		services: map[string]*warrenv1.WebService{}, writers: map[string]*logs.Writer{},
-		certificates: map[string]*warrenv1.CertificateState{},
-		requests:     map[requestSource]*keptRequests{}, requestsChanged: make(chan struct{}, 1),
+		certificates: map[string]*warrenv1.CertificateState{}, answered: map[string]Answered{},
+		requests: map[requestSource]*keptRequests{}, requestsChanged: make(chan struct{}, 1),
 	}
 }
 

@@ -36,6 +36,8 @@ type Sources struct {
 	Program func(pid uint32) (traffic.Traffic, error)
 	// Machine returns the counters of the whole machine.
 	Machine func() (Machine, error)
+	// Requests returns the web requests that this node has answered, by the id of the service. It can be nil.
+	Requests func() map[string]Requests
 }
 
 // Meter measures what the node and its tasks use.
@@ -43,7 +45,7 @@ type Meter struct {
 	sources Sources
 
 	mu      sync.Mutex
-	history []*warrenv1.NodeUsage
+	history []minute
 }
 
 // New returns a meter. If s.Program or s.Machine is nil, the meter reads these counters from the
@@ -67,8 +69,8 @@ func (m *Meter) Watch(ctx context.Context, what *warrenv1.UsagePurpose, emit fun
 		return err
 	}
 	var history []*warrenv1.NodeUsage
-	if what.GetMachinesOnly() {
-		history = m.lastHour()
+	if what.GetMachinesOnly() || what.GetByService() && what.GetServiceId() != "" {
+		history = m.lastHour(what.GetServiceId())
 	}
 	timer := time.NewTimer(min(firstInterval, interval))
 	defer timer.Stop()
@@ -99,6 +101,8 @@ type sample struct {
 	// disk and totalDisk are bytes.
 	disk, totalDisk uint64
 	tasks           map[string]taskSample // by container
+	// requests is keyed by the id of the service. It is nil unless the sums of services are wanted.
+	requests map[string]Requests
 }
 
 type taskSample struct {
@@ -117,6 +121,9 @@ func (m *Meter) sample(what *warrenv1.UsagePurpose) (*sample, error) {
 	if what.GetMachinesOnly() {
 		return l, nil
 	}
+	if what.GetByService() {
+		l.requests = m.requests(what.GetServiceId())
+	}
 	for _, t := range m.sources.Tasks() {
 		if t.Status.GetPid() == 0 || what.GetServiceId() != "" && t.ServiceID != what.GetServiceId() {
 			continue
@@ -126,7 +133,7 @@ func (m *Meter) sample(what *warrenv1.UsagePurpose) (*sample, error) {
 			continue // the container has just ended
 		}
 		seen := taskSample{TaskInfo: t, usage: used}
-		if t.OwnNetwork {
+		if t.OwnNetwork && !what.GetByService() {
 			if carried, err := m.sources.Program(t.Status.GetPid()); err == nil {
 				seen.traffic = &carried
 			}
@@ -165,6 +172,9 @@ func usageBetween(before, now *sample) *warrenv1.NodeUsage {
 			used.ReceivedPerSecond, used.SentPerSecond = &received, &sent
 		}
 		u.Tasks = append(u.Tasks, used)
+	}
+	if now.requests != nil {
+		u.Services, u.Tasks = byService(u.Tasks, before.requests, now.requests, elapsed), nil
 	}
 	slices.SortFunc(u.Tasks, func(a, b *warrenv1.TaskUsage) int {
 		return cmp.Or(cmp.Compare(a.GetName(), b.GetName()), cmp.Compare(a.GetTaskId(), b.GetTaskId()))

@@ -153,9 +153,12 @@ func eachNode[T any](ctx context.Context, nodes []*warrenv1.Node, ask func(conte
 const defaultInterval = time.Second
 
 // usagePurpose returns the request to an agent for its node's resource usage.
-func usagePurpose(interval *durationpb.Duration, service string, machinesOnly bool) *warrenv1.OpenStream {
+func usagePurpose(req *warrenv1.WatchUsageRequest, service string) *warrenv1.OpenStream {
+	interval := req.GetInterval()
 	if interval.AsDuration() == 0 {
 		interval = durationpb.New(defaultInterval)
 	}
-	return &warrenv1.OpenStream{Purpose: &warrenv1.OpenStream_Usage{Usage: &warrenv1.UsagePurpose{Interval: interval, ServiceId: service, MachinesOnly: machinesOnly}}}
+	return &warrenv1.OpenStream{Purpose: &warrenv1.OpenStream_Usage{Usage: &warrenv1.UsagePurpose{
+		Interval: interval, ServiceId: service, MachinesOnly: req.GetMachinesOnly(), ByService: req.GetByService(),
+	}}}
 }

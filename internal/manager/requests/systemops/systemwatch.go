@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/manager/netconfig"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -84,8 +85,14 @@ func (w *usageWatch) nodesToWatch(s state.Snapshot) (map[string]*warrenv1.Node, 
 		}
 		only = map[string]bool{}
 		for task := range s.TasksByService(service.GetMeta().GetId()) {
-			if !lifecycle.Ended(task.GetStatus().GetState()) {
+			// The nodes of ended tasks still have a part of the service's last hour.
+			if w.req.GetByService() || !lifecycle.Ended(task.GetStatus().GetState()) {
 				only[task.GetNodeId()] = true
+			}
+		}
+		if w.req.GetByService() && len(service.GetSpec().GetRoutes()) > 0 {
+			for node := range netconfig.IngressNodes(s) {
+				only[node.GetMeta().GetId()] = true
 			}
 		}
 	}
@@ -159,7 +166,7 @@ func (w *usageWatch) listen(ctx context.Context, node *warrenv1.Node, heard func
 		}
 		service = found.GetMeta().GetId()
 	}
-	stream, err := w.service.Exchange.Open(ctx, node.GetMeta().GetId(), usagePurpose(w.req.GetInterval(), service, w.req.GetMachinesOnly()))
+	stream, err := w.service.Exchange.Open(ctx, node.GetMeta().GetId(), usagePurpose(w.req, service))
 	if err != nil {
 		return err.Error()
 	}
