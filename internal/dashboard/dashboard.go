@@ -83,5 +83,9 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.serveStream(w, r)
 		return
 	}
+	if r.Method == http.MethodPost && r.URL.Path == composePath {
+		serveCompose(w, r)
+		return
+	}
 	a.proxy.ServeHTTP(w, r)
 }

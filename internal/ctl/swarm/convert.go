@@ -10,6 +10,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/cuemby/warren/internal/composefile"
 	"github.com/cuemby/warren/internal/logdriver"
 )
 
@@ -289,8 +290,12 @@ func (c *conversion) resources(service string, t taskSpec, to *composeService) {
 	if from == nil {
 		return
 	}
-	limits := &composeAmount{CPUs: processors(from.Limits.NanoCPUs), Memory: size(from.Limits.MemoryBytes), Pids: from.Limits.Pids}
-	reserved := &composeAmount{CPUs: processors(from.Reservations.NanoCPUs), Memory: size(from.Reservations.MemoryBytes)}
+	limits := &composeAmount{
+		CPUs: composefile.Processors(from.Limits.NanoCPUs), Memory: composefile.Size(from.Limits.MemoryBytes), Pids: from.Limits.Pids,
+	}
+	reserved := &composeAmount{
+		CPUs: composefile.Processors(from.Reservations.NanoCPUs), Memory: composefile.Size(from.Reservations.MemoryBytes),
+	}
 	for _, r := range from.Reservations.GenericResources {
 		if r.DiscreteResourceSpec != nil {
 			var resource composeResource
@@ -318,25 +323,6 @@ func (c *conversion) resources(service string, t taskSpec, to *composeService) {
 	if from.MemorySwappiness != nil {
 		c.note("service %s: the swappiness was left out; memswap_limit limits the swap of the service", service)
 	}
-}
-
-func processors(nano int64) string {
-	if nano == 0 {
-		return ""
-	}
-	return strconv.FormatFloat(float64(nano)/1e9, 'f', -1, 64)
-}
-
-func size(bytes int64) string {
-	switch {
-	case bytes == 0:
-		return ""
-	case bytes%(1<<30) == 0:
-		return fmt.Sprintf("%dG", bytes>>30)
-	case bytes%(1<<20) == 0:
-		return fmt.Sprintf("%dM", bytes>>20)
-	}
-	return strconv.FormatInt(bytes, 10)
 }
 
 // logging converts the log driver. Warren stores the output of tasks itself.

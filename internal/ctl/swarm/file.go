@@ -1,11 +1,11 @@
 package swarm
 
 import (
-	"bytes"
-	"strings"
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/cuemby/warren/internal/composefile"
 )
 
 // These types are the parts of a Compose file that the package writes.
@@ -184,33 +184,11 @@ type duration time.Duration
 // MarshalYAML implements yaml.Marshaler.
 func (d duration) MarshalYAML() (any, error) { return time.Duration(d).String(), nil }
 
-// encode returns the file as YAML, with comments at the start. It doubles each $, because Compose
-// replaces variables in values.
+// encode returns the file as YAML, with comments at the start.
 func (f *composeFile) encode(comments []string) ([]byte, error) {
 	var root yaml.Node
 	if err := root.Encode(f); err != nil {
 		return nil, err
 	}
-	escape(&root)
-	var out bytes.Buffer
-	for _, c := range comments {
-		out.WriteString("# " + strings.ReplaceAll(c, "\n", " ") + "\n")
-	}
-	encoder := yaml.NewEncoder(&out)
-	encoder.SetIndent(2)
-	if err := encoder.Encode(&root); err != nil {
-		return nil, err
-	}
-	return out.Bytes(), nil
-}
-
-func escape(n *yaml.Node) {
-	if n.Kind == yaml.ScalarNode {
-		n.Value = strings.ReplaceAll(n.Value, "$", "$$")
-	}
-	for i, inner := range n.Content {
-		if n.Kind != yaml.MappingNode || i%2 == 1 { // Compose does not replace variables in keys
-			escape(inner)
-		}
-	}
+	return composefile.Encode(&root, comments)
 }
