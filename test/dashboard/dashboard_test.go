@@ -156,19 +156,19 @@ func TestEveryViewOpens(t *testing.T) {
 	}
 	b := open(t, c.Client)
 	for path, texts := range map[string][]string{
-		"/":                       {"test", "needs attention", "broken", "m1", "m2"},
+		"/":                       {"test", "Service broken is down", "broken", "m1", "m2"},
 		"/services":               {"web", "shop:1", "2/2"},
 		"/services?q=brok":        {"broken", "missing"},
 		"/services/web":           {"2 of 2", "web.1", "web.2", "running"},
 		"/services/web/revisions": {"Revision 1", "current"},
 		"/services/web/events":    {"service web created"},
 		"/services/web/settings":  {"image: shop:1", "10.224."},
-		"/services/broken":        {"Why", "missing"},
+		"/services/broken":        {"down", "missing"},
 		"/stacks/shop":            {"web"},
 		"/jobs":                   {"No jobs"},
 		"/schedules":              {"report", "@daily"},
 		"/schedules/report":       {"has not run yet"},
-		"/nodes":                  {"m1", "m2", "ready"},
+		"/nodes":                  {"m1", "m2", "working", "13 %"},
 		"/nodes/m1":               {"Processors", "Memory", "Events"},
 		"/routes":                 {"No routes"},
 		"/networks":               {"default"},
@@ -191,7 +191,7 @@ func TestNewTagDropsDigest(t *testing.T) {
 	b := open(t, c.Client)
 	for _, image := range []struct{ typed, want string }{{"api:2" + other, "api:2" + other}, {"api:2" + digest, "api:2"}} {
 		b.visit("/services/api")
-		b.sees("api:1" + digest)
+		b.sees("Image\napi:1\n")
 		b.do("enter an image", chromedp.SetValue("[aria-label=Image]", ""), chromedp.SendKeys("[aria-label=Image]", image.typed))
 		b.click("Update")
 		b.sees("warrenctl service update --image " + image.want + " api")
@@ -220,7 +220,7 @@ func TestActions(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.visit("/services/web/revisions")
-	b.sees("+ image: shop:2", "- image: shop:1")
+	b.sees("+     image: shop:2", "-     image: shop:1")
 	b.click("Roll back to this")
 	b.click("Roll back to revision 1")
 	b.sees("Image\nshop:1")
@@ -232,10 +232,10 @@ func TestActions(t *testing.T) {
 	b.sees("drained", "No tasks")
 	b.click("Activate")
 	b.click("Activate m2")
-	b.sees("ready")
+	b.until(`!document.querySelector(".status .tag")`)
 }
 
-// The boxes of the machines lead to the services, without loading the page again.
+// The names on the machines lead to the services, without loading the page again.
 func TestTaskOnMachineLeadsToService(t *testing.T) {
 	c := start(t)
 	b := open(t, c.Client)

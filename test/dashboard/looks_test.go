@@ -15,7 +15,6 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/client"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
-	"github.com/cuemby/warren/test/simcluster"
 )
 
 var pictures = flag.String("pictures", "", "save a picture of each view to this folder")
@@ -27,7 +26,8 @@ const axe = "../../internal/dashboard/page/node_modules/axe-core/axe.min.js"
 var views = []string{
 	"/", "/services", "/services/shop_web", "/services/shop_web/logs", "/services/shop_web/revisions", "/services/shop_web/events",
 	"/services/shop_web/settings", "/services/billing", "/stacks", "/stacks/shop", "/jobs", "/schedules", "/schedules/report", "/nodes", "/nodes/m1",
-	"/routes", "/networks", "/networks/shop_default", "/volumes", "/volumes/data", "/secrets", "/secrets/password", "/configs/settings", "/events",
+	"/routes", "/networks", "/networks/shop_default", "/volumes", "/volumes/shop_data", "/secrets", "/secrets/password", "/configs/settings", "/events",
+	"/services/shop_db", "/nodes/m3", "/alerts", "/images", "/managers",
 }
 
 // faults returns what axe-core finds, one line for each of the first elements with a fault.
@@ -67,6 +67,9 @@ func TestViewsAccessibleAndFitPhones(t *testing.T) {
 			if b.is("document.documentElement.scrollWidth > innerWidth") {
 				t.Errorf("%s is wider than a window of %d pixels", view, look.width)
 			}
+			if b.is(`[...document.querySelectorAll(".scroll")].some(e => e.scrollWidth > e.clientWidth)`) {
+				t.Errorf("%s has a table that is cut off in a window of %d pixels", view, look.width)
+			}
 			b.picture(fmt.Sprintf("%s-%s.png", look.scheme, strings.ReplaceAll(strings.Trim(view, "/"), "/", "-")))
 		}
 	}
@@ -93,7 +96,7 @@ func TestViewerSeesNoActions(t *testing.T) {
 	b := open(t, viewer)
 	for _, view := range views {
 		b.complete(view)
-		found, err := chromedp.Run(b.ctx, chromedp.Evaluate[[]string](`[...document.querySelectorAll("main button, .pair, .failure")].map(e => e.innerText)`))
+		found, err := chromedp.Run(b.ctx, chromedp.Evaluate[[]string](`[...document.querySelectorAll("main button:not(th *, .copy), .pair, .failure")].map(e => e.innerText)`))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -158,50 +161,4 @@ func (b *browser) picture(name string) {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-}
-
-// shop starts a cluster that has objects of every kind, and some problems.
-func shop(t *testing.T) *simcluster.Cluster {
-	t.Helper()
-	c := simcluster.Start(t, "m1", "m2", "m3")
-	ctx := t.Context()
-	must := func(_ any, err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	must(c.Client.Networks.CreateNetwork(ctx, &warrenv1.CreateNetworkRequest{Spec: &warrenv1.NetworkSpec{Name: "shop_default"}}))
-	must(c.Client.Volumes.CreateVolume(ctx, &warrenv1.CreateVolumeRequest{Spec: &warrenv1.VolumeSpec{Name: "data"}}))
-	for name, kind := range map[string]warrenv1.SecretKind{"password": warrenv1.SecretKind_SECRET_KIND_SECRET, "settings": warrenv1.SecretKind_SECRET_KIND_CONFIG} {
-		must(c.Client.Secrets.CreateSecret(ctx, &warrenv1.CreateSecretRequest{Spec: &warrenv1.SecretSpec{Kind: kind, Name: name}, Value: []byte("level = info\n")}))
-	}
-	for _, version := range []string{"1.4", "1.5"} {
-		stack := &warrenv1.StackSpec{}
-		for name, replicas := range map[string]uint32{"web": 3, "api": 4, "worker": 2} {
-			spec := simcluster.NewService("shop_"+name, "ghcr.io/example/shop-"+name+":"+version, replicas).GetSpec()
-			spec.Labels = map[string]string{stackLabel: "shop"}
-			spec.Networks = []*warrenv1.NetworkAttachment{{Network: "shop_default"}}
-			if name == "web" {
-				spec.Routes = []*warrenv1.Route{{Host: "shop.example.com", Path: "/"}}
-			}
-			stack.Services = append(stack.Services, spec)
-		}
-		must(c.Client.Stacks.DeployStack(ctx, &warrenv1.DeployStackRequest{Name: "shop", Spec: stack}))
-		for _, s := range stack.GetServices() {
-			must(nil, c.Await(ctx, s.GetName(), s.GetReplicated().GetReplicas()))
-		}
-	}
-	c.Create(t, "billing", "ghcr.io/example/missing-billing:7", 1)
-	c.Create(t, "importer", "ghcr.io/example/crash-importer:2", 1)
-	must(c.Client.Schedules.CreateSchedule(ctx, &warrenv1.CreateScheduleRequest{Spec: &warrenv1.ScheduleSpec{
-		Name: "report", Cron: "@yearly", Action: &warrenv1.ScheduleSpec_Job{Job: &warrenv1.ServiceSpec{
-			Mode: &warrenv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &warrenv1.ReplicatedJobMode{}},
-			Task: &warrenv1.TaskSpec{Container: &warrenv1.ContainerSpec{Image: "ghcr.io/example/report-once:1"}},
-		}},
-	}}))
-	must(c.Client.Schedules.RunSchedule(ctx, &warrenv1.RunScheduleRequest{Name: "report"}))
-	must(nil, c.Write("shop_web.1", warrenv1.OutputStream_OUTPUT_STREAM_STDOUT, "listening on :8080", "GET /cart 200 12 ms", "WARN slow answer of shop_api: 1.2 s"))
-	must(nil, c.Write("shop_web.2", warrenv1.OutputStream_OUTPUT_STREAM_STDERR, "ERROR no connection to the database", "DEBUG trying again in 2 s"))
-	return c
 }

@@ -50,7 +50,7 @@ func TestRolloutActions(t *testing.T) {
 	b.click("Promote")
 	b.sees("warrenctl service promote api")
 	b.click("Promote api")
-	b.do("wait until the update is complete", chromedp.PollFunction[chromedp.Void](`() => document.querySelector(".facts .badge").innerText === "running"`))
+	b.do("wait until the update is complete", chromedp.PollFunction[chromedp.Void](`() => document.querySelector(".status .badge").innerText === "working"`))
 }
 
 func TestScheduleRuns(t *testing.T) {
@@ -83,7 +83,7 @@ func TestStackDeploys(t *testing.T) {
 	}
 	b := open(t, c.Client)
 	b.visit("/stacks/shop")
-	b.sees("Deploy 2", "- image: shop:1", "+ image: shop:2", "updated by deploy 2")
+	b.sees("Deploy 2", "-     image: shop:1", "+     image: shop:2", "updated by deploy 2")
 	b.click("Roll back to this")
 	b.sees("warrenctl stack rollback shop --to 1", "shop_web")
 	b.click("Roll back to deploy 1")

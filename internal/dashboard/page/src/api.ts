@@ -3,10 +3,12 @@
 import { create, type DescMessage, type DescMethodStreaming, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient, type StreamResponse, type Transport } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-web";
+import { AlertService } from "./gen/warren/v1/alert_pb.ts";
 import { ClusterService } from "./gen/warren/v1/cluster_pb.ts";
 import { EventService } from "./gen/warren/v1/event_pb.ts";
 import { ExecService } from "./gen/warren/v1/exec_pb.ts";
 import { ExplainService } from "./gen/warren/v1/explain_pb.ts";
+import { ImageService } from "./gen/warren/v1/image_pb.ts";
 import { LogService } from "./gen/warren/v1/log_pb.ts";
 import { NetworkService } from "./gen/warren/v1/network_pb.ts";
 import { NodeService } from "./gen/warren/v1/node_pb.ts";
@@ -115,10 +117,12 @@ const transport: Transport = {
 	},
 };
 
+export const alerts = createClient(AlertService, transport);
 export const clusters = createClient(ClusterService, transport);
 export const events = createClient(EventService, transport);
 export const exec = createClient(ExecService, transport);
 export const explain = createClient(ExplainService, transport);
+export const images = createClient(ImageService, transport);
 export const logs = createClient(LogService, transport);
 export const networks = createClient(NetworkService, transport);
 export const nodes = createClient(NodeService, transport);
@@ -132,3 +136,17 @@ export const system = createClient(SystemService, transport);
 export const tasks = createClient(TaskService, transport);
 export const volumes = createClient(VolumeService, transport);
 export { transport };
+
+// all loads every page of a list.
+export async function all<P extends { nextPageToken: string }, T>(
+	load: (pageToken: string) => Promise<P>,
+	items: (page: P) => T[],
+) {
+	const found: T[] = [];
+	for (let token = ""; ; ) {
+		const page = await load(token);
+		found.push(...items(page));
+		token = page.nextPageToken;
+		if (!token) return found;
+	}
+}

@@ -5,10 +5,12 @@ import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { Link } from "wouter-preact";
 import { events } from "./api.ts";
+import { pathOf } from "./condition.tsx";
 import { type Event, EventObject, type WatchEventsRequestSchema } from "./gen/warren/v1/event_pb.ts";
 import { connections, now } from "./state.ts";
-import { word } from "./text.ts";
-import { Age, Failure, message, Table } from "./ui.tsx";
+import { Table } from "./table.tsx";
+import { millis, shortDigests, word } from "./text.ts";
+import { Age, Failure, message } from "./ui.tsx";
 
 // day is the time that the page looks back, in ms. Managers keep the last 10,000 events.
 const day = 24 * 3600 * 1000;
@@ -34,29 +36,17 @@ export function useChanges(object: EventObject): number {
 	return changes.value;
 }
 
-// pages are the views of the objects that events are about.
-const pages: Partial<Record<EventObject, string>> = {
-	[EventObject.NODE]: "nodes",
-	[EventObject.SERVICE]: "services",
-	[EventObject.STACK]: "stacks",
-	[EventObject.NETWORK]: "networks",
-	[EventObject.SECRET]: "secrets",
-	[EventObject.CONFIG]: "configs",
-	[EventObject.VOLUME]: "volumes",
-	[EventObject.SCHEDULE]: "schedules",
-};
-
 // Message links the name of the object in the text of an event.
 function Message({ of: e }: { of: Event }) {
 	const text = e.message || `${word(EventObject, e.object)} ${e.objectName} ${e.action}`;
 	const start = text.indexOf(e.objectName);
-	const path = e.object === EventObject.TASK ? `/tasks/${e.objectId}` : `/${pages[e.object]}/${e.objectName}`;
-	if (start < 0 || !e.objectName || (e.object !== EventObject.TASK && !pages[e.object])) return text;
+	const path = e.object === EventObject.TASK ? `/tasks/${e.objectId}` : pathOf(e.object, e.objectName);
+	if (start < 0 || !e.objectName || !path) return shortDigests(text);
 	return (
 		<>
 			{text.slice(0, start)}
 			<Link href={path}>{e.objectName}</Link>
-			{text.slice(start + e.objectName.length)}
+			{shortDigests(text.slice(start + e.objectName.length))}
 		</>
 	);
 }
@@ -83,11 +73,12 @@ export function Events({ about, name }: { about?: MessageInitShape<typeof WatchE
 	return (
 		<Table
 			items={list.value}
+			name={about && "events"}
 			id={(e) => `${e.index}${e.objectId}${e.action}`}
 			text={(e) => `${e.objectName} ${e.action} ${e.message} ${e.by} ${word(EventObject, e.object)}`}
 			empty="Nothing happened in the last 24 hours."
 			columns={[
-				{ name: "When", cell: (e) => <Age of={e.time} /> },
+				{ name: "When", cell: (e) => <Age of={e.time} />, sort: (e) => -millis(e.time) },
 				{ name: "Event", cell: (e) => <Message of={e} />, text: true },
 				{ name: "By", cell: (e) => e.by },
 			]}

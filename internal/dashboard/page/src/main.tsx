@@ -1,32 +1,44 @@
 import { render } from "preact";
 import { Link, Route, Switch, useLocation } from "wouter-preact";
 import { Confirmation } from "./act.tsx";
+import { problems, toneOf } from "./condition.tsx";
 import { Events } from "./events.tsx";
+import { EventObject } from "./gen/warren/v1/event_pb.ts";
+import { ServiceKind } from "./gen/warren/v1/overview_pb.ts";
 import { SecretKind } from "./gen/warren/v1/secret_pb.ts";
-import { clusterName, connected, follow, problem, refused, troubled, user } from "./state.ts";
+import { clusterName, connected, findService, follow, problem, refused, user } from "./state.ts";
 import "./style.css";
 import { Page } from "./ui.tsx";
-import { Networks, Routes, Schedules, Secrets, StackPage, Stacks, Volumes } from "./views/lists.tsx";
+import { Alerts } from "./views/alerts.tsx";
+import { Images } from "./views/images.tsx";
+import { Networks, Routes, Schedules, Secrets } from "./views/lists.tsx";
+import { Managers } from "./views/managers.tsx";
 import { NodePage, Nodes } from "./views/nodes.tsx";
-import { NetworkPage, SchedulePage, SecretPage, VolumePage } from "./views/objects.tsx";
+import { NetworkPage, SchedulePage, SecretPage } from "./views/objects.tsx";
 import { Overview } from "./views/overview.tsx";
 import { ServicePage } from "./views/service.tsx";
 import { Jobs, Services } from "./views/services.tsx";
+import { StackPage, Stacks } from "./views/stacks.tsx";
 import { TaskPage } from "./views/task.tsx";
+import { VolumePage, Volumes } from "./views/volumes.tsx";
 
 const menu = [
-	["/", "Overview"],
-	["/services", "Services"],
-	["/stacks", "Stacks"],
-	["/jobs", "Jobs"],
-	["/schedules", "Schedules"],
-	["/nodes", "Nodes"],
-	["/routes", "Routes"],
-	["/networks", "Networks"],
-	["/volumes", "Volumes"],
-	["/secrets", "Secrets"],
-	["/events", "Events"],
-] as const;
+	["Overview", "Alerts", "Events"],
+	["Services", "Stacks", "Jobs", "Schedules"],
+	["Nodes", "Managers"],
+	["Routes", "Networks", "Volumes", "Images", "Secrets"],
+];
+
+// Count shows how many objects in a view have a problem.
+function Count({ view }: { view: string }) {
+	const found = problems.value.filter(({ object, name }) => {
+		const job = object === EventObject.SERVICE && findService(name)?.kind === ServiceKind.JOB;
+		return view.toUpperCase() === (job ? "JOBS" : `${EventObject[object]}S`);
+	});
+	if (found.length === 0) return null;
+	const tone = found.some((p) => toneOf(p.condition) === "bad") ? "bad" : "warn";
+	return <span class={`count ${tone}`} data-count={found.length} title="With a problem" />;
+}
 
 async function signOut() {
 	location.href = (await fetch("/sign-out", { method: "POST" })).url;
@@ -34,19 +46,22 @@ async function signOut() {
 
 function Menu() {
 	const [location] = useLocation();
-	const bad = troubled.value.services.length + troubled.value.nodes.length;
 	return (
 		<nav class="menu" aria-label="Views">
-			<p>{clusterName.value || "Warren"}</p>
-			{menu.map(([path, title]) => (
-				<Link
-					key={path}
-					href={path}
-					aria-current={(path === "/" ? location === path : location.startsWith(path)) ? "page" : undefined}
-				>
-					{title}
-					{path === "/" && bad > 0 && <span class="count">{bad}</span>}
-				</Link>
+			<p class="cluster">{clusterName.value || "Warren"}</p>
+			{menu.map((group) => (
+				<div key={group[0]}>
+					{group.map((title) => {
+						const path = title === "Overview" ? "/" : `/${title.toLowerCase()}`;
+						const current = path === "/" ? location === path : location.startsWith(path);
+						return (
+							<Link key={path} href={path} aria-current={current ? "page" : undefined}>
+								{title}
+								<Count view={title} />
+							</Link>
+						);
+					})}
+				</div>
 			))}
 			{user && (
 				<p class="user">
@@ -101,6 +116,9 @@ function App() {
 				</Route>
 				<Route path="/nodes" component={Nodes} />
 				<Route path="/nodes/:name">{(p) => <NodePage key={p.name} name={p.name} />}</Route>
+				<Route path="/managers" component={Managers} />
+				<Route path="/alerts" component={Alerts} />
+				<Route path="/images" component={Images} />
 				<Route path="/routes" component={Routes} />
 				<Route path="/networks" component={Networks} />
 				<Route path="/volumes" component={Volumes} />

@@ -1,52 +1,61 @@
-// What the views say about services, tasks and nodes.
+// The facts that views show about services, tasks and nodes. Whether they work is in their conditions.
 import { HealthState } from "./gen/warren/v1/health_pb.ts";
 import { JobState } from "./gen/warren/v1/job_pb.ts";
 import { NodeAvailability, NodeState } from "./gen/warren/v1/node_pb.ts";
 import type { NodeSummary, ServiceSummary, TaskSummary } from "./gen/warren/v1/overview_pb.ts";
 import { RolloutState } from "./gen/warren/v1/service_pb.ts";
-import { TaskState } from "./gen/warren/v1/task_pb.ts";
-import { needsHelp, programRuns } from "./state.ts";
+import { type TaskEntry, TaskState } from "./gen/warren/v1/task_pb.ts";
+import { allManagers, tasksByService } from "./state.ts";
 import { word } from "./text.ts";
 import type { Tone } from "./ui.tsx";
 
-const jobTones: Partial<Record<JobState, Tone>> = { [JobState.COMPLETE]: "good", [JobState.FAILED]: "bad" };
+const rolloutWords: Partial<Record<RolloutState, string>> = {
+	[RolloutState.RUNNING]: "updating",
+	[RolloutState.PAUSED]: "update paused",
+	[RolloutState.WAITING]: "waits for promotion",
+};
 
-export function serviceState(s: ServiceSummary): [Tone, string] {
-	const p = s.progress;
-	if (s.rollout === RolloutState.PAUSED) return ["bad", "update paused"];
-	if (needsHelp(s)) return ["bad", p?.unhealthy ? "unhealthy" : "stuck"];
-	if (s.rollout === RolloutState.WAITING) return ["busy", "waits for promotion"];
-	if (s.rollout === RolloutState.RUNNING) return ["busy", "updating"];
-	if (programRuns(s)) return ["busy", "running"];
-	if (s.job > JobState.RUNNING) return [jobTones[s.job] ?? "quiet", word(JobState, s.job)];
-	if (!p?.converged) return ["busy", p && p.running > p.desired ? "stopping" : "starting"];
-	if (p.desired === 0) return ["quiet", "scaled to 0"];
-	return ["good", "running"];
+// serviceTags returns what a service does besides running.
+export const serviceTags = (s: ServiceSummary) =>
+	[rolloutWords[s.rollout], s.job === JobState.STOPPED && "stopped"].filter((tag) => typeof tag === "string");
+
+// running returns how many tasks of a service run. A task on a node that is down does not count.
+export function running(s: ServiceSummary): number {
+	const alive = tasksByService.value.get(s.id)?.filter((t) => t.state === TaskState.RUNNING && !t.nodeDown);
+	return Math.min(s.progress?.running ?? 0, alive?.length ?? 0);
 }
 
-export function taskState(t: Pick<TaskSummary, "state" | "health">): [Tone, string] {
-	if (t.health === HealthState.UNHEALTHY) return ["bad", "unhealthy"];
+export type TaskFacts = Pick<TaskSummary, "state" | "health" | "nodeDown">;
+
+export const taskFacts = ({ task, nodeDown }: TaskEntry): TaskFacts => ({
+	state: task?.status?.state ?? 0,
+	health: task?.status?.health?.state ?? 0,
+	nodeDown,
+});
+
+export function taskState(t: TaskFacts): [Tone, string] {
+	if (t.nodeDown) return ["bad", "node down"];
 	const name = word(TaskState, t.state);
-	switch (t.state) {
-		case TaskState.RUNNING:
-			return t.health === HealthState.STARTING ? ["busy", "starting"] : ["good", name];
-		case TaskState.FAILED:
-		case TaskState.REJECTED:
-		case TaskState.LOST:
-			return ["bad", name];
-		case TaskState.COMPLETE:
-		case TaskState.SHUTDOWN:
-			return ["quiet", name];
-	}
-	return ["busy", name];
+	if (t.state === TaskState.FAILED || t.state === TaskState.REJECTED) return ["bad", name];
+	if (t.state >= TaskState.COMPLETE) return ["quiet", name];
+	if (t.health === HealthState.UNHEALTHY) return ["bad", "unhealthy"];
+	if (t.state !== TaskState.RUNNING) return ["busy", name];
+	return t.health === HealthState.STARTING ? ["busy", "starting"] : ["good", name];
 }
 
-export function nodeState(n: Pick<NodeSummary, "state" | "availability">): [Tone, string] {
-	if (n.state !== NodeState.READY) return ["bad", word(NodeState, n.state)];
-	if (n.availability === NodeAvailability.DRAIN) return ["busy", "drained"];
-	if (n.availability === NodeAvailability.PAUSE) return ["busy", "paused"];
-	return ["good", "ready"];
+// nodeRole returns "leader", "manager" or "".
+export function nodeRole(n: NodeSummary): string {
+	if (!n.manager) return "";
+	return allManagers.value.some(({ manager: m }) => m?.leader && m.hostname === n.hostname) ? "leader" : "manager";
 }
+
+// nodeTags returns why a node takes no new tasks, unless it is down.
+export const nodeTags = (n: NodeSummary) =>
+	[
+		n.state !== NodeState.READY && n.state !== NodeState.DOWN && word(NodeState, n.state),
+		n.availability === NodeAvailability.DRAIN && "drained",
+		n.availability === NodeAvailability.PAUSE && "paused",
+	].filter((tag) => typeof tag === "string");
 
 // chosenImage returns the image to run after the user has edited the field with the current image. If the name
 // or the tag has changed, the old digest is dropped: otherwise it would still run, under the new tag.

@@ -1,11 +1,19 @@
 // The live state of the cluster, which the managers stream.
+import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { computed, signal } from "@preact/signals";
 import { overview } from "./api.ts";
 import { Role } from "./gen/warren/v1/access_pb.ts";
-import { JobState } from "./gen/warren/v1/job_pb.ts";
-import { NodeAvailability, NodeState } from "./gen/warren/v1/node_pb.ts";
-import type { NodeSummary, ServiceSummary, TaskSummary } from "./gen/warren/v1/overview_pb.ts";
+import { ConditionSchema, ConditionState } from "./gen/warren/v1/condition_pb.ts";
+import { NodeState } from "./gen/warren/v1/node_pb.ts";
+import type {
+	ManagerSummary,
+	NodeSummary,
+	ServiceSummary,
+	StackSummary,
+	TaskSummary,
+	VolumeSummary,
+} from "./gen/warren/v1/overview_pb.ts";
 import { RolloutState } from "./gen/warren/v1/service_pb.ts";
 import { message } from "./ui.tsx";
 
@@ -13,6 +21,10 @@ import { message } from "./ui.tsx";
 const nodeMap = new Map<string, NodeSummary>();
 const serviceMap = new Map<string, ServiceSummary>();
 const taskMap = new Map<string, TaskSummary>();
+const stackMap = new Map<string, StackSummary>();
+const volumeMap = new Map<string, VolumeSummary>();
+const managerMap = new Map<string, ManagerSummary>();
+const maps = [taskMap, serviceMap, nodeMap, stackMap, volumeMap, managerMap];
 const version = signal(0);
 
 export const connected = signal<boolean | undefined>(undefined); // undefined until the first answer
@@ -27,16 +39,26 @@ export const clusterName = signal("");
 export const user = decodeURIComponent(/(?:^|; )__Host-warren-user=([^;]*)/.exec(document.cookie)?.[1] ?? "");
 let clockAhead = 0; // of the manager, in ms
 
+const same = <T>(a: T[] | undefined, b: T[]) => a?.length === b.length && a.every((item, i) => item === b[i]);
+
+// sorted returns the objects by name. A list that has not changed stays the same array, so that it can be
+// an input of a call.
 function sorted<T>(map: Map<string, T>, name: (item: T) => string) {
+	let last: T[] = [];
 	return computed(() => {
 		version.value;
-		return [...map.values()].sort((a, b) => collator.compare(name(a), name(b)));
+		const next = [...map.values()].sort((a, b) => collator.compare(name(a), name(b)));
+		if (!same(last, next)) last = next;
+		return last;
 	});
 }
 
 export const collator = new Intl.Collator("en", { numeric: true });
 export const allNodes = sorted(nodeMap, (n) => n.hostname);
 export const allServices = sorted(serviceMap, (s) => s.name);
+export const allStacks = sorted(stackMap, (s) => s.name);
+export const allVolumes = sorted(volumeMap, (v) => v.name);
+export const allManagers = sorted(managerMap, (m) => m.manager?.hostname ?? "");
 
 // grouped returns the tasks by key. A group that has not changed stays the same array, so that views
 // draw only what is new.
@@ -52,7 +74,7 @@ function grouped(key: (task: TaskSummary) => string) {
 		}
 		for (const [name, group] of groups) {
 			const before = last.get(name);
-			if (before?.length === group.length && before.every((task, i) => task === group[i])) groups.set(name, before);
+			if (before && same(before, group)) groups.set(name, before);
 		}
 		last = groups;
 		return groups;
@@ -65,12 +87,14 @@ export const taskCount = computed(() => {
 	return taskMap.size;
 });
 
+const servicesByName = computed(() => new Map(allServices.value.map((s) => [s.name, s])));
+
 export function findNode(id: string) {
 	version.value;
 	return nodeMap.get(id);
 }
 export function findService(name: string) {
-	return allServices.value.find((s) => s.name === name || s.id === name);
+	return servicesByName.value.get(name) ?? serviceMap.get(name);
 }
 
 // tick changes every few seconds. What depends on the time reads it.
@@ -80,37 +104,22 @@ setInterval(() => tick.value++, 5000);
 // now returns the time on the manager, so that ages are right if the clock here is not.
 export const now = () => Date.now() + clockAhead;
 
-// needsHelp reports whether a person has to do something about the service.
-export function needsHelp(s: ServiceSummary): boolean {
-	const p = s.progress;
-	if (s.rollout === RolloutState.PAUSED) return true;
-	if (p?.stuckReason && (!p.stuckAt || Number(p.stuckAt.seconds) * 1000 < now())) return true;
-	return (p?.unhealthy ?? 0) > 0;
+// Managers of earlier versions send no conditions. These two functions are the only places where the page
+// judges an object itself.
+function oldService({ progress: p }: ServiceSummary) {
+	const unfinished = p?.stuckReason && !p.stuckAt ? ConditionState.DEGRADED : ConditionState.CHANGING;
+	return create(ConditionSchema, { state: p?.converged ? ConditionState.WORKING : unfinished, reason: p?.reason });
 }
-
-// programRuns reports whether a job does its work: its run has not ended, and a task runs.
-export const programRuns = (s: ServiceSummary) => s.job === JobState.RUNNING && (s.progress?.running ?? 0) > 0;
-
-export function nodeNeedsHelp(n: NodeSummary): boolean {
-	return n.state === NodeState.DOWN || n.state === NodeState.UNKNOWN;
+function oldNode({ state, since }: NodeSummary) {
+	return create(ConditionSchema, {
+		state: state === NodeState.DOWN ? ConditionState.DOWN : ConditionState.WORKING,
+		since,
+	});
 }
-
-export const troubled = computed(() => ({
-	tick: tick.value,
-	services: allServices.value.filter(needsHelp),
-	nodes: allNodes.value.filter(nodeNeedsHelp),
-}));
-
-// changing are the services that are on the way to their desired state.
-export const changing = computed(() =>
-	allServices.value.filter((s) => !s.progress?.converged && !needsHelp(s) && !programRuns(s)),
-);
 
 export const rollouts = computed(() =>
 	allServices.value.filter((s) => s.rollout === RolloutState.RUNNING || s.rollout === RolloutState.WAITING),
 );
-
-export const drained = (n: NodeSummary) => n.availability === NodeAvailability.DRAIN;
 
 // follow receives the state until the page is closed.
 export async function follow() {
@@ -118,15 +127,18 @@ export async function follow() {
 		try {
 			for await (const m of overview.watchOverview({})) {
 				if (m.reset) {
-					for (const map of [nodeMap, serviceMap, taskMap]) map.clear();
+					for (const map of maps) map.clear();
 					role.value = m.role;
 					connections.value++;
 					clusterName.value = m.cluster;
 				}
-				for (const n of m.nodes) nodeMap.set(n.id, n);
-				for (const s of m.services) serviceMap.set(s.id, s);
+				for (const n of m.nodes) nodeMap.set(n.id, { ...n, condition: n.condition ?? oldNode(n) });
+				for (const s of m.services) serviceMap.set(s.id, { ...s, condition: s.condition ?? oldService(s) });
 				for (const t of m.tasks) taskMap.set(t.id, t);
-				for (const id of m.removed) if (!taskMap.delete(id) && !serviceMap.delete(id)) nodeMap.delete(id);
+				for (const s of m.stacks) stackMap.set(s.id, s);
+				for (const v of m.volumes) volumeMap.set(v.id, v);
+				for (const manager of m.managers) managerMap.set(manager.id, manager);
+				for (const id of m.removed) maps.some((map) => map.delete(id));
 				if (m.now) clockAhead = Number(m.now.seconds) * 1000 - Date.now();
 				if (m.more) continue;
 				version.value++;

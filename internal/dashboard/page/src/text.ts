@@ -46,3 +46,12 @@ export function hue(name: string): number {
 	for (let i = 0; i < name.length; i++) hash = (hash * 31 + name.charCodeAt(i)) | 0;
 	return Math.abs(hash * 137) % 360;
 }
+
+// shortDigests keeps the first 12 digits of each digest in a text.
+export const shortDigests = (text: string) => text.replace(/(sha256:[0-9a-f]{12})[0-9a-f]{52}/g, "$1");
+
+// shortImage returns the name of an image without its digest. Without a tag, the start of the digest stays.
+export const shortImage = (image: string) => shortDigests(image.replace(/(:[^/@]+)@.*/, "$1"));
+
+// decimal returns a number with about three significant digits.
+export const decimal = (n: number) => n.toLocaleString("en", { maximumFractionDigits: n < 10 ? 2 : n < 100 ? 1 : 0 });

@@ -4,11 +4,11 @@ import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useMemo, useRef } from "preact/hooks";
-import { Link, useSearchParams } from "wouter-preact";
+import { Link } from "wouter-preact";
 import { connected, connections, tick } from "./state.ts";
-import { ago, moment } from "./text.ts";
+import { ago, moment, shortDigests, shortImage } from "./text.ts";
 
-export type Tone = "good" | "busy" | "bad" | "quiet";
+export type Tone = "good" | "busy" | "warn" | "bad" | "quiet";
 
 // Badge shows a state in words. The colour only repeats what the words say.
 export function Badge({ tone, children }: { tone: Tone; children: ComponentChildren }) {
@@ -65,105 +65,6 @@ export function Panel({
 			</header>
 			{children}
 		</section>
-	);
-}
-
-const kind = (c: { number?: boolean; text?: boolean }) => (c.number ? "number" : c.text ? "text" : "");
-
-export interface Column<T> {
-	name: string;
-	cell: (item: T) => ComponentChildren;
-	number?: boolean;
-	text?: boolean; // sentences, which need some width
-}
-
-// maxRows limits how many rows a table shows at first.
-const maxRows = 200;
-
-// Table shows a list. What the user types into the filter becomes a part of the address.
-export function Table<T>(props: {
-	items: T[];
-	columns: Column<T>[];
-	id: (item: T) => string;
-	text?: (item: T) => string;
-	empty: string;
-}) {
-	const [search, setSearch] = useSearchParams();
-	const all = useSignal(false);
-	const query = (props.text && search.get("q")) || "";
-	const words = query.toLowerCase().split(/\s+/).filter(Boolean);
-	const found = words.length
-		? props.items.filter((item) => {
-				const text = props.text?.(item).toLowerCase() ?? "";
-				return words.every((w) => text.includes(w));
-			})
-		: props.items;
-	const shown = all.value ? found : found.slice(0, maxRows);
-	return (
-		<>
-			{props.text && (props.items.length > 8 || query) && (
-				<input
-					type="search"
-					aria-label="Filter"
-					placeholder="Filter"
-					value={query}
-					onInput={(e) => {
-						const q = e.currentTarget.value;
-						setSearch(
-							(last) => {
-								const next = new URLSearchParams(last);
-								if (q) next.set("q", q);
-								else next.delete("q");
-								return next;
-							},
-							{ replace: true },
-						);
-					}}
-				/>
-			)}
-			{found.length === 0 ? (
-				<p class="empty">{query ? `Nothing matches "${query}".` : props.empty}</p>
-			) : (
-				<div class="scroll">
-					<table>
-						<thead>
-							<tr>
-								{props.columns.map((c) =>
-									c.name ? (
-										<th key={c.name} scope="col" class={kind(c)}>
-											{c.name}
-										</th>
-									) : (
-										<td key="actions" />
-									),
-								)}
-							</tr>
-						</thead>
-						<tbody>
-							{shown.map((item) => (
-								<tr key={props.id(item)}>
-									{props.columns.map((c) => (
-										<td key={c.name} class={kind(c)}>
-											{c.cell(item)}
-										</td>
-									))}
-								</tr>
-							))}
-						</tbody>
-					</table>
-				</div>
-			)}
-			{shown.length < found.length && (
-				<button
-					type="button"
-					onClick={() => {
-						all.value = true;
-					}}
-				>
-					Show all {found.length.toLocaleString("en")}
-				</button>
-			)}
-		</>
 	);
 }
 
@@ -224,7 +125,59 @@ export const message = (error: unknown) =>
 
 // marked shows what stands between backticks as code.
 export const marked = (text: string) =>
-	text.split("`").map((part, i) => (i % 2 ? <code key={`${i}${part}`}>{part}</code> : part));
+	text.split("`").map((part, i) => (i % 2 ? <code key={`${i}${part}`}>{part}</code> : shortDigests(part)));
+
+// Copy is a button that copies a text. Browsers offer the clipboard only over HTTPS and on 127.0.0.1.
+export function Copy({ text }: { text: string }) {
+	const copied = useSignal("");
+	if (!navigator.clipboard) return null;
+	const copy = async () => {
+		await navigator.clipboard.writeText(text);
+		copied.value = text;
+	};
+	return (
+		<button type="button" class="copy" onClick={() => copy().catch(() => {})}>
+			{copied.value === text ? "Copied" : "Copy"}
+		</button>
+	);
+}
+
+// Remedy shows what a user can do. Each command in it can be copied.
+export const Remedy = ({ text }: { text: string }) => (
+	<p class="remedy">
+		{text.split("`").map((part, i) =>
+			i % 2 ? (
+				<span key={`${i}${part}`}>
+					<code>{part}</code>
+					{part.startsWith("warrenctl ") && <Copy text={part} />}
+				</span>
+			) : (
+				shortDigests(part)
+			),
+		)}
+	</p>
+);
+
+export const Tags = ({ of }: { of: string[] }) => (
+	<>
+		{of.filter(Boolean).map((tag) => (
+			<span key={tag} class="tag">
+				{tag}
+			</span>
+		))}
+	</>
+);
+
+export const Image = ({ name }: { name: string }) => <code title={name}>{shortImage(name)}</code>;
+
+// Meter shows a share from 0 to 1 as a bar, with the percentage.
+export const Meter = ({ share, name }: { share: number; name?: string }) => (
+	<span class="meter">
+		{name && <span>{name}</span>}
+		<i style={`--share:${Math.min(1, share)}`} />
+		<b>{Math.round(share * 100)} %</b>
+	</span>
+);
 
 export function Facts({ facts }: { facts: [string, ComponentChildren][] }) {
 	return (
@@ -262,9 +215,15 @@ export const For = ({ since }: { since: Timestamp | undefined }) => (
 
 export const ServiceLink = ({ name }: { name: string }) => <Link href={`/services/${name}`}>{name}</Link>;
 export const NodeLink = ({ name }: { name: string }) => <Link href={`/nodes/${name}`}>{name}</Link>;
-export const Site = ({ host, path }: { host: string; path: string }) => (
-	<a href={`https://${host}${path}`} rel="noreferrer" target="_blank">
-		{host}
-		{path}
-	</a>
-);
+export const serviceLinks = (names: string[]) => names.map((n, i) => [i > 0 && ", ", <ServiceLink key={n} name={n} />]);
+
+// Site links the address of a route. A wildcard is not an address that a browser can open.
+export function Site({ url }: { url: string }) {
+	const text = url.replace(/^https?:\/\//, "");
+	if (text.startsWith("*") || text === url) return <span>{text}</span>;
+	return (
+		<a href={url} rel="noreferrer" target="_blank">
+			{text}
+		</a>
+	);
+}

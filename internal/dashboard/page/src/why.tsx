@@ -1,10 +1,12 @@
 // What `warrenctl why` shows: causes and remedies.
 import { explain } from "./api.ts";
+import { isProblem } from "./condition.tsx";
+import type { Condition } from "./gen/warren/v1/condition_pb.ts";
 import type { EventObject } from "./gen/warren/v1/event_pb.ts";
 import type { Cause } from "./gen/warren/v1/explain_pb.ts";
-import { Loaded, marked, Panel } from "./ui.tsx";
+import { Loaded, marked, Panel, Remedy } from "./ui.tsx";
 
-// Why explains an object. It asks the managers again when `state` has changed.
+// Why explains an object that has no condition. It asks the managers again when `state` has changed.
 export function Why({ object, name, state }: { object: EventObject; name: string; state: unknown }) {
 	return (
 		<Loaded load={(signal) => explain.explain({ object, ref: name }, { signal })} inputs={[object, name, state]}>
@@ -13,17 +15,25 @@ export function Why({ object, name, state }: { object: EventObject; name: string
 	);
 }
 
-// Obstacles is a panel with the causes, if there are any: an update that makes progress has none.
-export function Obstacles({ object, name, state }: { object: EventObject; name: string; state: unknown }) {
+// MoreCauses shows the causes of a problem besides the one that its condition names.
+export function MoreCauses({ object, name, condition }: { object: EventObject; name: string; condition?: Condition }) {
+	if (!isProblem(condition)) return null;
 	return (
-		<Loaded load={(signal) => explain.explain({ object, ref: name }, { signal })} inputs={[object, name, state]} quiet>
-			{({ causes }) =>
-				causes.length > 0 && (
-					<Panel title="Why">
-						<Causes of={causes} />
-					</Panel>
-				)
-			}
+		<Loaded
+			load={(signal) => explain.explain({ object, ref: name }, { signal })}
+			inputs={[object, name, condition]}
+			quiet
+		>
+			{({ causes }) => {
+				const shown = causes.filter((c) => c.message !== condition?.reason);
+				return (
+					shown.length > 0 && (
+						<Panel title="More causes">
+							<Causes of={shown} />
+						</Panel>
+					)
+				);
+			}}
 		</Loaded>
 	);
 }
@@ -33,7 +43,7 @@ const Causes = ({ of }: { of: Cause[] }) => (
 		{of.map((cause) => (
 			<div key={cause.message}>
 				<p>{marked(cause.message)}</p>
-				{cause.remedy && <p class="remedy">{marked(cause.remedy)}</p>}
+				{cause.remedy && <Remedy text={cause.remedy} />}
 			</div>
 		))}
 	</div>

@@ -1,46 +1,71 @@
 import { Link } from "wouter-preact";
 import { Act } from "../act.tsx";
 import { nodes } from "../api.ts";
+import { conditionColumn, problemsFirst, Status, stateWord, TaskBadge, toneOf } from "../condition.tsx";
 import { Events } from "../events.tsx";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { NodeAvailability, NodeService, type NodeSpec } from "../gen/warren/v1/node_pb.ts";
 import type { NodeSummary, TaskSummary } from "../gen/warren/v1/overview_pb.ts";
-import { nodeState, taskState } from "../service.ts";
-import { allNodes, tasksByNode } from "../state.ts";
-import { bytes } from "../text.ts";
-import { Age, Badge, Facts, For, NodeLink, Page, Panel, Table } from "../ui.tsx";
-import { Usage, usageColumns, useTasks } from "../usage.tsx";
-import { Why } from "../why.tsx";
+import { nodeRole, nodeTags, taskState } from "../service.ts";
+import { allNodes, allVolumes, collator, tasksByNode } from "../state.ts";
+import { type Column, Table } from "../table.tsx";
+import { bytes, count, millis } from "../text.ts";
+import { Age, Facts, Meter, NodeLink, Page, Panel } from "../ui.tsx";
+import { MachineCharts, shares, usageAt, usageColumns, useMachines, useTasks } from "../usage.tsx";
+import { MoreCauses } from "../why.tsx";
 
-function State({ of }: { of: NodeSummary }) {
-	const [tone, text] = nodeState(of);
-	return <Badge tone={tone}>{text}</Badge>;
-}
-
-// fullDisk is the percentage from which Warren removes unused images early.
-const fullDisk = 85;
-
-function Disk({ of }: { of: NodeSummary }) {
-	if (!of.diskPercent) return null;
-	return of.diskPercent > fullDisk ? <Badge tone="bad">{of.diskPercent} % full</Badge> : <>{of.diskPercent} % full</>;
-}
+const processors = (n: NodeSummary) => count(Number(n.nanoCpus) / 1e9, "core");
 
 export function Nodes() {
+	const samples = useMachines();
+	const use = (name: keyof typeof shares, size: (n: NodeSummary) => string): Column<NodeSummary> => {
+		const share = (n: NodeSummary) => {
+			const usage = toneOf(n.condition) !== "bad" && usageAt(samples.get(n.id));
+			return usage ? shares[name]([usage]) : -1;
+		};
+		const cell = (n: NodeSummary) => (
+			<div class="lines">
+				{share(n) >= 0 && <Meter share={share(n)} />}
+				<small class="quiet">{size(n)}</small>
+			</div>
+		);
+		return { name, cell, sort: (n) => -share(n) };
+	};
+	const diskSize = (n: NodeSummary) => {
+		const size = usageAt(samples.get(n.id))?.totalDiskBytes;
+		return size ? bytes(size) : "";
+	};
 	return (
 		<Page title="Nodes">
 			<Table
-				items={allNodes.value}
+				items={problemsFirst(allNodes.value)}
 				id={(n) => n.id}
-				text={(n) => `${n.hostname} ${n.addr} ${nodeState(n)[1]} ${n.manager ? "manager" : ""}`}
+				text={(n) =>
+					[
+						n.hostname,
+						n.addr,
+						stateWord(n.condition),
+						nodeRole(n),
+						n.manager && "manager",
+						n.agentVersion,
+						...nodeTags(n),
+					]
+						.filter(Boolean)
+						.join(" ")
+				}
 				empty="No nodes yet. Add a machine: warrenctl machine add root@HOST"
 				columns={[
-					{ name: "Name", cell: (n) => <NodeLink name={n.hostname} /> },
-					{ name: "State", cell: (n) => <State of={n} /> },
-					{ name: "Manager", cell: (n) => (n.manager ? "yes" : "") },
-					{ name: "Tasks", cell: (n) => tasksByNode.value.get(n.id)?.length ?? 0, number: true },
-					{ name: "Processors", cell: (n) => Number(n.nanoCpus) / 1e9, number: true },
-					{ name: "Memory", cell: (n) => bytes(n.memoryBytes), number: true },
-					{ name: "Disk", cell: (n) => <Disk of={n} />, number: true },
+					{ name: "Name", cell: (n) => <NodeLink name={n.hostname} />, sort: (n) => n.hostname },
+					conditionColumn(nodeTags),
+					{ name: "Role", cell: (n) => nodeRole(n) || "worker" },
+					{
+						name: "Tasks",
+						cell: (n) => tasksByNode.value.get(n.id)?.filter((t) => !t.nodeDown).length ?? 0,
+						number: true,
+					},
+					use("Processor", processors),
+					use("Memory", (n) => bytes(n.memoryBytes)),
+					use("Disk", diskSize),
 					{ name: "Address", cell: (n) => n.addr },
 					{ name: "Version", cell: (n) => n.agentVersion },
 				]}
@@ -52,25 +77,30 @@ export function Nodes() {
 export function NodePage({ name }: { name: string }) {
 	const n = allNodes.value.find((n) => n.hostname === name || n.id === name);
 	if (!n) return <Page title={name}>There is no node {name}.</Page>;
+	const volumes = allVolumes.value.filter((v) => v.nodeIds.includes(n.id));
 	return (
 		<Page title={n.hostname} kind="Node" aside={<Actions node={n} />}>
+			<Status of={n.condition} tags={nodeTags(n)} />
+			<MoreCauses object={EventObject.NODE} name={n.id} condition={n.condition} />
 			<Facts
 				facts={[
-					["State", [<State key="state" of={n} />, <For key="since" since={n.since} />]],
-					["Manager", n.manager && "yes"],
+					["Role", nodeRole(n) || "worker"],
 					["Address", n.addr],
-					["Processors", Number(n.nanoCpus) / 1e9],
+					["Processors", processors(n)],
 					["Memory", bytes(n.memoryBytes)],
-					["Disk", n.diskPercent > 0 && <Disk key="disk" of={n} />],
+					["Disk", n.diskPercent > 0 && `${n.diskPercent} % full`],
 					["Version", n.agentVersion],
+					[
+						"Data of volumes",
+						volumes.map((v) => (
+							<Link key={v.id} href={`/volumes/${v.name}`}>
+								{v.name}
+							</Link>
+						)),
+					],
 				]}
 			/>
-			{nodeState(n)[0] !== "good" && (
-				<Panel title="Why">
-					<Why object={EventObject.NODE} name={n.id} state={n} />
-				</Panel>
-			)}
-			<Usage nodes={[n.id]} />
+			<Charts node={n.id} />
 			<Panel title="Tasks">
 				<Tasks node={n} />
 			</Panel>
@@ -81,24 +111,21 @@ export function NodePage({ name }: { name: string }) {
 	);
 }
 
+const Charts = ({ node }: { node: string }) => <MachineCharts of={useMachines([node])} />;
+
 function Tasks({ node }: { node: NodeSummary }) {
 	const used = useTasks({ node: node.id });
 	return (
 		<Table
-			items={tasksByNode.value.get(node.id) ?? []}
+			items={tasksByNode.value.get(node.id)?.toSorted((a, b) => collator.compare(a.name, b.name)) ?? []}
+			name="tasks"
 			id={(t) => t.id}
-			text={(t) => t.name}
+			text={(t) => `${t.name} ${taskState(t)[1]}`}
 			empty="No tasks."
 			columns={[
-				{ name: "Task", cell: (t) => <Link href={`/tasks/${t.id}`}>{t.name}</Link> },
-				{
-					name: "State",
-					cell: (t) => {
-						const [tone, text] = taskState(t);
-						return <Badge tone={tone}>{text}</Badge>;
-					},
-				},
-				{ name: "For", cell: (t) => <Age of={t.since} /> },
+				{ name: "Task", cell: (t) => <Link href={`/tasks/${t.id}`}>{t.name}</Link>, sort: (t) => t.name },
+				{ name: "State", cell: (t) => <TaskBadge of={t} />, sort: (t) => taskState(t)[1] },
+				{ name: "For", cell: (t) => <Age of={t.nodeDown ? node.since : t.since} />, sort: (t) => -millis(t.since) },
 				...usageColumns(used, (t: TaskSummary) => t.id),
 				{ name: "Message", cell: (t) => t.message, text: true },
 			]}

@@ -2,13 +2,14 @@
 import type { ComponentChildren } from "preact";
 import { Link } from "wouter-preact";
 import { Act } from "../act.tsx";
-import { networks, schedules, secrets, volumes } from "../api.ts";
+import { networks, schedules, secrets } from "../api.ts";
 import { Events, useChanges } from "../events.tsx";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { type ScheduleRun, ScheduleRunState, ScheduleService } from "../gen/warren/v1/schedule_pb.ts";
 import { SecretKind } from "../gen/warren/v1/secret_pb.ts";
+import { Table } from "../table.tsx";
 import { bytes, moment, word } from "../text.ts";
-import { Age, Badge, Facts, Loaded, NodeLink, Page, Panel, ServiceLink, Table, type Tone } from "../ui.tsx";
+import { Age, Badge, Facts, Loaded, Page, Panel, ServiceLink, type Tone } from "../ui.tsx";
 import { Why } from "../why.tsx";
 
 const tones: Partial<Record<ScheduleRunState, Tone>> = {
@@ -76,13 +77,13 @@ export function SchedulePage({ name }: { name: string }) {
 	);
 }
 
-const users = (names: string[]): [string, ComponentChildren] => [
+export const users = (names: string[]): [string, ComponentChildren] => [
 	"Used by",
 	names.length > 0 ? names.map((name) => <ServiceLink key={name} name={name} />) : "No service uses it.",
 ];
 
 // History shows what has happened to an object.
-const History = ({ of, name }: { of: EventObject; name: string }) => (
+export const History = ({ of, name }: { of: EventObject; name: string }) => (
 	<Panel title="Events">
 		<Events about={{ objects: [of] }} name={name} />
 	</Panel>
@@ -96,41 +97,6 @@ function Content({ name, version }: { name: string; version: unknown }) {
 				{({ value }) => <pre class="settings">{new TextDecoder().decode(value)}</pre>}
 			</Loaded>
 		</Panel>
-	);
-}
-
-export function VolumePage({ name }: { name: string }) {
-	const changes = useChanges(EventObject.VOLUME);
-	return (
-		<Page title={name} kind="Volume">
-			<Loaded load={(signal) => volumes.getVolume({ name }, { signal })} inputs={[name, changes]}>
-				{({ entry }) => (
-					<>
-						<Facts
-							facts={[
-								["Driver", entry?.volume?.spec?.driver || "local"],
-								...Object.entries(entry?.volume?.spec?.options ?? {}).map(([k, v]): [string, ComponentChildren] => [
-									k,
-									v,
-								]),
-								users(entry?.services ?? []),
-							]}
-						/>
-						<Table
-							items={entry?.copies ?? []}
-							id={(c) => c.copy?.meta?.id ?? ""}
-							empty="No node has data of this volume."
-							columns={[
-								{ name: "Data on", cell: (c) => <NodeLink name={c.hostname} /> },
-								{ name: "Size", cell: (c) => (c.sizeBytes === undefined ? "" : bytes(c.sizeBytes)), number: true },
-								{ name: "Tasks", cell: (c) => c.copy?.slots.join(", ") },
-							]}
-						/>
-					</>
-				)}
-			</Loaded>
-			<History of={EventObject.VOLUME} name={name} />
-		</Page>
 	);
 }
 

@@ -1,176 +1,218 @@
 // The first view: is all well, and what is not?
 import { useSignal } from "@preact/signals";
-import { useEffect, useMemo, useRef } from "preact/hooks";
-import { Link, useLocation } from "wouter-preact";
-import { clusters } from "../api.ts";
+import { Link } from "wouter-preact";
+import { alerts, clusters } from "../api.ts";
+import {
+	Explanation,
+	isProblem,
+	ObjectLink,
+	type Problem,
+	problems,
+	rank,
+	StateBadge,
+	stateWord,
+	toneOf,
+} from "../condition.tsx";
+import { type Condition, ConditionState } from "../gen/warren/v1/condition_pb.ts";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
-import type { NodeSummary, TaskSummary } from "../gen/warren/v1/overview_pb.ts";
-import { RolloutState } from "../gen/warren/v1/service_pb.ts";
-import { nodeState, serviceState, taskState } from "../service.ts";
-import { allNodes, allServices, changing, rollouts, taskCount, tasksByNode, tick, troubled } from "../state.ts";
-import { bytes, count, hue } from "../text.ts";
-import { Badge, Loaded, NodeLink, Notices, Page, Panel, ServiceLink } from "../ui.tsx";
-import { Usage } from "../usage.tsx";
-import { Why } from "../why.tsx";
+import { ServiceKind } from "../gen/warren/v1/overview_pb.ts";
+import { serviceTags } from "../service.ts";
+import { allManagers, allNodes, allServices, allStacks, allVolumes, rollouts, tick } from "../state.ts";
+import { count, word } from "../text.ts";
+import { For, Loaded, marked, Notices, Page, Panel, ServiceLink, Tags } from "../ui.tsx";
+import { MachineCharts, useMachines } from "../usage.tsx";
+import { useAlertInputs } from "./alerts.tsx";
+import { Machines } from "./machines.tsx";
 
-// maxProblems limits how many problems are explained at once.
-const maxProblems = 10;
+// maxProblems limits how many problems the view shows at first.
+const maxProblems = 8;
 
 export function Overview() {
-	const { services, nodes } = troubled.value;
-	const problems = services.length + nodes.length;
-	const busy = changing.value.length;
-	const [, navigate] = useLocation();
-	// A Link for each of 10,000 tasks would take a second.
-	const open = (e: MouseEvent) => {
-		const task = (e.target as Element).closest("a.task");
-		if (!task || e.ctrlKey || e.metaKey || e.altKey || e.shiftKey) return;
-		e.preventDefault();
-		navigate(task.getAttribute("href") ?? "/");
-	};
-	const [tone, verdict] = problems
-		? ["bad", `${count(problems, "thing")} need${problems === 1 ? "s" : ""} attention`]
-		: busy
-			? ["busy", `${count(busy, "service")} ${busy === 1 ? "is" : "are"} starting or changing`]
-			: ["good", "All is well"];
+	const services = allServices.value.filter((s) => s.kind !== ServiceKind.JOB);
 	return (
 		<Page title="Overview">
-			<p class={`verdict ${tone}`} role="status">
-				{verdict}
-				<small>
-					{count(allServices.value.length, "service")}, {count(taskCount.value, "task")},{" "}
-					{count(allNodes.value.length, "node")}
-				</small>
-			</p>
+			<Verdict />
+			<div class="tiles">
+				<Tile name="Services" of={services} />
+				<Tile name="Stacks" of={allStacks.value} />
+				<Tile name="Nodes" of={allNodes.value} />
+				<Tile name="Managers" of={allManagers.value.flatMap((m) => m.manager ?? [])} />
+				<Tile name="Volumes" of={allVolumes.value} />
+			</div>
 			<Warnings />
-			{problems > 0 && (
-				<Panel title="Needs attention">
-					<ul class="problems">
-						{nodes.slice(0, maxProblems).map((n) => (
-							<li key={n.id}>
-								<h3>
-									<NodeLink name={n.hostname} /> <Badge tone="bad">{nodeState(n)[1]}</Badge>
-								</h3>
-								<Why object={EventObject.NODE} name={n.id} state={n} />
-							</li>
-						))}
-						{services.slice(0, maxProblems).map((s) => (
-							<li key={s.id}>
-								<h3>
-									<ServiceLink name={s.name} /> <Badge tone="bad">{serviceState(s)[1]}</Badge>
-								</h3>
-								<Why object={EventObject.SERVICE} name={s.id} state={s.progress?.reason} />
-							</li>
-						))}
-					</ul>
-					{services.length > maxProblems && <Link href="/services?q=stuck">Show all {services.length}</Link>}
-				</Panel>
-			)}
-			{rollouts.value.length > 0 && (
-				<Panel title="Updates under way">
-					<ul class="rollouts">
-						{rollouts.value.map((s) => (
-							<li key={s.id}>
-								<span>
-									<ServiceLink name={s.name} />{" "}
-									{s.rollout === RolloutState.WAITING && <Badge tone="busy">waits for promotion</Badge>}
-								</span>
-								<progress max={s.progress?.desired || 1} value={s.progress?.updated} aria-label={s.name} />
-								<span>
-									{s.progress?.updated} of {s.progress?.desired}
-								</span>
-							</li>
-						))}
-					</ul>
-				</Panel>
-			)}
+			<Problems />
+			<Rollouts />
 			<Usage />
-			<Panel title="Machines" aside={<span class="quiet">A box is a task, a colour is a service.</span>}>
-				{/* biome-ignore lint/a11y/noStaticElementInteractions lint/a11y/useKeyWithClickEvents: the links inside can be used with the keyboard */}
-				<div class="machines" onClick={open}>
-					{allNodes.value.map((n) => (
-						<Machine key={n.id} node={n} tasks={tasksByNode.value.get(n.id) ?? none} />
-					))}
-				</div>
-			</Panel>
 		</Page>
 	);
 }
 
-const none: TaskSummary[] = [];
-
-// boxesPerLine and lineHeight estimate how high a machine is before its tasks are drawn.
-const boxesPerLine = 10;
-const lineHeight = 1.3; // in rem
-
-// Machine shows a node's tasks as boxes: the colour belongs to the service, the width to the memory.
-// It draws them when the user scrolls near: 10,000 boxes would take half a second.
-function Machine({ node, tasks }: { node: NodeSummary; tasks: TaskSummary[] }) {
-	const near = useSignal(false);
-	const box = useRef<HTMLElement>(null);
-	useEffect(() => {
-		const observer = new IntersectionObserver(
-			(entries) => {
-				if (!entries.some((e) => e.isIntersecting)) return;
-				near.value = true;
-				observer.disconnect();
-			},
-			{ rootMargin: "50%" },
-		);
-		observer.observe(box.current as HTMLElement);
-		return () => observer.disconnect();
-	}, []);
-	const shown = near.value ? tasks : none;
-	const boxes = useMemo(() => shown.map(drawTask), [shown]);
-	const [tone, state] = nodeState(node);
-	const height = `${lineHeight * Math.ceil(tasks.length / boxesPerLine)}rem`;
+function Usage() {
+	const samples = useMachines();
 	return (
-		<article class={`machine ${tone}`} ref={box}>
-			<h3>
-				<NodeLink name={node.hostname} /> {state !== "ready" && <Badge tone={tone}>{state}</Badge>}
-			</h3>
-			<p class="quiet">
-				{count(tasks.length, "task")}, {bytes(node.memoryBytes)}
-			</p>
-			{/* Thousands of links would be in the way of the keyboard. The machine's page has the same ones. */}
-			<div class="tasks" aria-hidden="true" style={near.value ? undefined : `min-height:${height}`}>
-				{boxes}
-			</div>
-		</article>
+		<>
+			<Machines samples={samples} />
+			<MachineCharts of={samples} />
+		</>
 	);
 }
 
-function drawTask(t: TaskSummary) {
-	const service = t.name.slice(0, t.name.lastIndexOf("."));
-	const [tone, word] = taskState(t);
+// sentence returns a text such as "node m3 is down" or "3 services are degraded".
+function sentence([first, ...others]: Problem[]): string {
+	if (!first) return "";
+	const kind = word(EventObject, first.object);
+	const [one, many] = first.condition.state === ConditionState.FAILED ? ["has", "have"] : ["is", "are"];
+	const subject = others.length > 0 ? `${count(others.length + 1, kind)} ${many}` : `${kind} ${first.name} ${one}`;
+	return `${subject} ${stateWord(first.condition)}`;
+}
+
+function Verdict() {
+	const found = problems.value;
+	const changing = allServices.value.filter((s) => s.condition?.state === ConditionState.CHANGING).length;
+	let [tone, text] = ["good", "All is well"];
+	if (found.length > 0) {
+		const groups = new Map<string, Problem[]>();
+		for (const p of found) {
+			const key = `${p.object} ${p.condition.state}`;
+			groups.set(key, [...(groups.get(key) ?? []), p]);
+		}
+		tone = found.some((p) => toneOf(p.condition) === "bad") ? "bad" : "warn";
+		text = [...groups.values()].map(sentence).join(", ");
+	} else if (changing > 0) {
+		[tone, text] = ["busy", `${count(changing, "service")} ${changing === 1 ? "is" : "are"} starting or changing`];
+	}
 	return (
-		// biome-ignore lint/a11y/useAnchorContent: screen readers do not see the boxes
-		<a
-			key={t.id}
-			href={`/services/${service}`}
-			class={`task ${tone}`}
-			style={`--hue:${hue(service)};--size:${Math.max(1, Math.round(Math.sqrt(Number(t.memoryBytes) / 2 ** 26)))}`}
-			title={`${t.name}: ${word}`}
-			tabIndex={-1}
-		/>
+		<p class={`verdict ${tone}`} role="status">
+			{text.charAt(0).toUpperCase() + text.slice(1)}
+		</p>
 	);
 }
 
-// Warnings shows what `warrenctl cluster info` warns about. Its answer changes with the time: a leader
-// needs a while to miss a manager, and no stream reports this.
+// Tile shows how many objects of a kind are in each state.
+function Tile({ name, of }: { name: string; of: { condition?: Condition }[] }) {
+	if (of.length === 0) return null;
+	const states = [...new Set(of.map((o) => o.condition?.state ?? 0))]
+		.map((state) => ({ state }))
+		.sort((a, b) => rank(b) - rank(a));
+	return (
+		<Link href={`/${name.toLowerCase()}`} class="tile">
+			<span>{name}</span>
+			<span>
+				<strong>{of.filter((o) => !isProblem(o.condition)).length}</strong> of {of.length} fine
+			</span>
+			<span class="parts">
+				{states.map((c) => {
+					const n = of.filter((o) => o.condition?.state === c.state).length;
+					return <i key={c.state} class={toneOf(c)} style={`flex:${n}`} title={`${n} ${stateWord(c)}`} />;
+				})}
+			</span>
+		</Link>
+	);
+}
+
+function Problems() {
+	const all = useSignal(false);
+	// A degraded service that stands below its cause would only repeat it.
+	const listed = new Set(
+		problems.value
+			.filter((p) => p.object === EventObject.SERVICE)
+			.flatMap((p) => p.condition.affected.filter((a) => a.state === ConditionState.DEGRADED).map((a) => a.name)),
+	);
+	const first = problems.value
+		.filter((p) => p.object !== EventObject.SERVICE || !listed.has(p.name))
+		.slice(0, maxProblems);
+	const shown = all.value ? problems.value : first;
+	if (shown.length === 0) return null;
+	const more = shown.length < problems.value.length && (
+		<button
+			type="button"
+			class="copy"
+			onClick={() => {
+				all.value = true;
+			}}
+		>
+			Show all {problems.value.length}
+		</button>
+	);
+	return (
+		<Panel title="Needs attention" aside={more}>
+			<ul class="problems">
+				{shown.map(({ object, name, condition }) => (
+					<li key={`${object} ${name}`}>
+						<div>
+							<h3>
+								<small>{word(EventObject, object)}</small> <ObjectLink object={object} name={name} />
+							</h3>
+							<p class="head">
+								<StateBadge of={condition} /> {condition.since && <For since={condition.since} />}
+							</p>
+						</div>
+						<div>
+							<Explanation of={condition} />
+						</div>
+					</li>
+				))}
+			</ul>
+		</Panel>
+	);
+}
+
+function Rollouts() {
+	if (rollouts.value.length === 0) return null;
+	return (
+		<Panel title="Updates under way">
+			<ul class="rollouts">
+				{rollouts.value.map((s) => (
+					<li key={s.id}>
+						<span>
+							<ServiceLink name={s.name} /> <Tags of={serviceTags(s)} />
+						</span>
+						<progress max={s.progress?.desired || 1} value={s.progress?.updated} aria-label={s.name} />
+						<span>
+							{s.progress?.updated} of {s.progress?.desired}
+						</span>
+					</li>
+				))}
+			</ul>
+		</Panel>
+	);
+}
+
+// Warnings shows what `warrenctl cluster info` warns about, and the alerts that are not about a condition,
+// such as a certificate that expires. No stream reports them.
 function Warnings() {
+	// Managers of earlier versions do not list alerts.
+	const listed = (signal: AbortSignal) =>
+		alerts.listAlerts({}, { signal }).then(
+			(r) => r.alerts,
+			() => [],
+		);
 	return (
-		<Loaded load={() => clusters.getCluster({})} inputs={[tick.value, troubled.value.nodes.length]}>
-			{(c) => (
-				<>
-					{c.managersReachable < c.managers.length && (
-						<p class="notice">
-							{c.managersReachable} of {c.managers.length} managers can be reached; the cluster needs {c.quorum}.
-						</p>
-					)}
-					<Notices texts={c.notices} />
-				</>
-			)}
-		</Loaded>
+		<>
+			<Loaded load={() => clusters.getCluster({})} inputs={[tick.value, allManagers.value]} quiet>
+				{(c) => (
+					<>
+						{c.managersReachable < c.managers.length && (
+							<p class="notice">
+								{c.managersReachable} of {c.managers.length} managers can be reached; the cluster needs {c.quorum}.
+							</p>
+						)}
+						<Notices texts={c.notices} />
+					</>
+				)}
+			</Loaded>
+			<Loaded load={listed} inputs={useAlertInputs()} quiet>
+				{(list) =>
+					list
+						.filter((a) => !a.state)
+						.slice(0, maxProblems)
+						.map((a) => (
+							<p key={a.key} class="notice">
+								<Link href="/alerts">Alert</Link>: {marked(a.problem)}
+							</p>
+						))
+				}
+			</Loaded>
+		</>
 	);
 }

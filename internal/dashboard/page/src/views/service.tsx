@@ -4,52 +4,38 @@ import { useMemo } from "preact/hooks";
 import { Link } from "wouter-preact";
 import { Act, may } from "../act.tsx";
 import { services, tasks } from "../api.ts";
-import { Diff, lines } from "../diff.tsx";
+import { Changes, composeFile, Yaml } from "../compose.tsx";
+import { Status, TaskBadge } from "../condition.tsx";
 import { Events } from "../events.tsx";
-import { type TaskSpec, TaskSpecSchema } from "../gen/warren/v1/container_pb.ts";
+import type { TaskSpec } from "../gen/warren/v1/container_pb.ts";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { Protocol } from "../gen/warren/v1/network_pb.ts";
 import { ServiceKind, type ServiceSummary } from "../gen/warren/v1/overview_pb.ts";
 import { type RevisionEntry, RolloutState, ServiceService } from "../gen/warren/v1/service_pb.ts";
-import type { TaskUsage } from "../gen/warren/v1/system_pb.ts";
 import { type TaskEntry, TaskState } from "../gen/warren/v1/task_pb.ts";
 import { Logs } from "../logs.tsx";
-import { chosenImage, serviceState, taskState } from "../service.ts";
-import { findService, needsHelp, tasksByService } from "../state.ts";
-import { quote, word } from "../text.ts";
-import { Age, Badge, Facts, Loaded, NodeLink, Page, Site, Table } from "../ui.tsx";
-import { Total, usageColumns, useTasks } from "../usage.tsx";
-import { Obstacles } from "../why.tsx";
+import { chosenImage, running, serviceTags, taskFacts, taskState } from "../service.ts";
+import { findService, tasksByService } from "../state.ts";
+import { Table } from "../table.tsx";
+import { millis, quote, word } from "../text.ts";
+import { Age, Badge, Copy, Facts, Image, Loaded, marked, NodeLink, Page, Panel, Site } from "../ui.tsx";
+import { ServiceCharts, usageColumns, useTasks } from "../usage.tsx";
+import { MoreCauses } from "../why.tsx";
 
 const tabs = { "": "Tasks", logs: "Logs", revisions: "Revisions", events: "Events", settings: "Settings" };
 
 export function ServicePage({ name, tab = "" }: { name: string; tab?: string }) {
 	const s = findService(name);
 	if (!s) return <Page title={name}>There is no service {name}.</Page>;
-	const [tone, text] = serviceState(s);
 	return (
 		<Page
 			title={s.name}
 			kind={s.kind === ServiceKind.JOB ? "Job" : "Service"}
 			aside={<Actions key={s.id} service={s} />}
 		>
-			<Facts
-				facts={[
-					[
-						"State",
-						<Badge key="state" tone={tone}>
-							{text}
-						</Badge>,
-					],
-					["Tasks", `${s.progress?.running} of ${s.progress?.desired}`],
-					["Image", <code key="image">{s.image}</code>],
-					["Stack", s.stack && <Link href={`/stacks/${s.stack}`}>{s.stack}</Link>],
-				]}
-			/>
-			<Addresses service={s} />
-			{(needsHelp(s) || !s.progress?.converged) && (
-				<Obstacles object={EventObject.SERVICE} name={s.id} state={s.progress?.reason} />
-			)}
+			<Status of={s.condition} tags={serviceTags(s)} />
+			<MoreCauses object={EventObject.SERVICE} name={s.id} condition={s.condition} />
+			<Details service={s} />
 			<nav class="tabs" aria-label="Parts">
 				{Object.entries(tabs).map(([key, title]) => (
 					<Link
@@ -71,16 +57,16 @@ export function ServicePage({ name, tab = "" }: { name: string; tab?: string }) 
 }
 
 function Tasks({ service }: { service: ServiceSummary }) {
-	const used = useTasks({ service: service.id });
 	return (
 		<>
-			<Total of={used} />
-			<TaskTable service={service} used={used} />
+			<ServiceCharts service={service.id} web={service.routes.length > 0} />
+			<TaskTable service={service} />
 		</>
 	);
 }
 
-function TaskTable({ service, used }: { service: ServiceSummary; used: Map<string, TaskUsage> }) {
+function TaskTable({ service }: { service: ServiceSummary }) {
+	const used = useTasks({ service: service.id });
 	return (
 		<Loaded
 			load={(signal) => tasks.listTasks({ service: service.id }, { signal })}
@@ -89,24 +75,37 @@ function TaskTable({ service, used }: { service: ServiceSummary; used: Map<strin
 			{(list) => (
 				<Table
 					items={list.tasks.toSorted((a, b) => ended(a) - ended(b))}
+					name="tasks"
 					id={(t) => t.task?.meta?.id ?? ""}
-					text={(t) => `${taskName(t)} ${t.nodeHostname}`}
+					text={(t) => `${taskName(t)} ${t.nodeHostname} ${taskState(taskFacts(t))[1]}`}
 					empty="No tasks."
 					columns={[
-						{ name: "Task", cell: (t) => <Link href={`/tasks/${t.task?.meta?.id}`}>{taskName(t)}</Link> },
 						{
-							name: "State",
-							cell: (t) => {
-								const status = t.task?.status;
-								const [tone, text] = taskState({ state: status?.state ?? 0, health: status?.health?.state ?? 0 });
-								return <Badge tone={tone}>{text}</Badge>;
-							},
+							name: "Task",
+							cell: (t) => <Link href={`/tasks/${t.task?.meta?.id}`}>{taskName(t)}</Link>,
+							sort: taskName,
 						},
-						{ name: "For", cell: (t) => <Age of={t.task?.status?.since} /> },
-						{ name: "Node", cell: (t) => t.nodeHostname && <NodeLink name={t.nodeHostname} /> },
+						{ name: "State", cell: (t) => <TaskBadge of={taskFacts(t)} />, sort: (t) => taskState(taskFacts(t))[1] },
+						{
+							name: "For",
+							cell: (t) => !t.nodeDown && <Age of={t.task?.status?.since} />,
+							sort: (t) => -millis(t.task?.status?.since),
+						},
+						{
+							name: "Node",
+							cell: (t) => t.nodeHostname && <NodeLink name={t.nodeHostname} />,
+							sort: (t) => t.nodeHostname,
+						},
 						...usageColumns(used, (t: TaskEntry) => t.task?.meta?.id ?? ""),
 						{ name: "Starts", cell: (t) => t.task?.status?.attempt, number: true },
-						{ name: "Message", cell: (t) => t.task?.status?.message || t.task?.status?.error, text: true },
+						{
+							name: "Message",
+							cell: ({ task }) => {
+								const text = task?.status?.message || task?.status?.error;
+								return text && marked(text);
+							},
+							text: true,
+						},
 					]}
 				/>
 			)}
@@ -119,20 +118,20 @@ const ended = (t: TaskEntry) => ((t.task?.status?.state ?? 0) >= TaskState.COMPL
 
 export const taskName = (t: TaskEntry) => `${t.task?.serviceName}.${t.task?.slot || t.nodeHostname}`;
 
-// Addresses shows where the service can be reached.
-function Addresses({ service }: { service: ServiceSummary }) {
+// Details shows what the service runs, and where it can be reached.
+function Details({ service }: { service: ServiceSummary }) {
 	return (
 		<Loaded
 			load={(signal) => services.getService({ ref: service.id }, { signal })}
-			inputs={[service.id, service.revision, service.progress?.converged]}
+			inputs={[service.id, service.revision, service.progress?.converged, service.ports.join()]}
 		>
 			{({ entry }) => (
 				<Facts
 					facts={[
-						[
-							"Routes",
-							entry?.service?.spec?.routes.map((r) => <Site key={r.host + r.path} host={r.host} path={r.path} />),
-						],
+						["Tasks", `${running(service)} of ${service.progress?.desired}`],
+						["Image", <Image key="image" name={service.image} />],
+						["Stack", service.stack && <Link href={`/stacks/${service.stack}`}>{service.stack}</Link>],
+						["Routes", service.routes.map((url) => <Site key={url} url={url} />)],
 						[
 							"Ports on every node",
 							entry?.service?.endpoint?.ports
@@ -158,12 +157,17 @@ function Addresses({ service }: { service: ServiceSummary }) {
 }
 
 function Settings({ service }: { service: ServiceSummary }) {
+	const load = async (signal: AbortSignal) => {
+		const spec = (await services.getService({ ref: service.id }, { signal })).entry?.service?.spec;
+		return composeFile(service.stack, { services: spec ? [spec] : [] }, signal);
+	};
 	return (
-		<Loaded
-			load={(signal) => services.getService({ ref: service.id }, { signal })}
-			inputs={[service.id, service.revision]}
-		>
-			{({ entry }) => <pre class="settings">{lines(TaskSpecSchema, entry?.service?.spec?.task)}</pre>}
+		<Loaded load={load} inputs={[service]}>
+			{(text) => (
+				<Panel title="As a Compose file" aside={<Copy text={text} />}>
+					<Yaml text={text} />
+				</Panel>
+			)}
 		</Loaded>
 	);
 }
@@ -175,11 +179,11 @@ function Revisions({ service }: { service: ServiceSummary }) {
 			inputs={[service.id, service.revision]}
 		>
 			{({ revisions }) => (
-				<ol class="revisions">
+				<ol class="revisions panel">
 					{revisions
 						.toSorted((a, b) => Number((b.revision?.number ?? 0n) - (a.revision?.number ?? 0n)))
 						.map((r, i, all) => (
-							<Revision key={r.revision?.number} entry={r} before={all[i + 1]} service={service.name} />
+							<Revision key={r.revision?.number} entry={r} before={all[i + 1]} of={service} />
 						))}
 				</ol>
 			)}
@@ -187,8 +191,9 @@ function Revisions({ service }: { service: ServiceSummary }) {
 	);
 }
 
-function Revision({ entry, before, service }: { entry: RevisionEntry; before?: RevisionEntry; service: string }) {
-	const r = entry.revision;
+function Revision({ entry, before, of }: { entry: RevisionEntry; before?: RevisionEntry; of: ServiceSummary }) {
+	const [r, service] = [entry.revision, of.name];
+	const spec = ({ revision }: RevisionEntry) => ({ services: [{ name: service, task: revision?.task }] });
 	return (
 		<li>
 			<h2>
@@ -199,7 +204,7 @@ function Revision({ entry, before, service }: { entry: RevisionEntry; before?: R
 				<Age of={r?.meta?.createdAt} /> ago{r?.writtenBy && ` by ${r.writtenBy}`}, {entry.running} running
 			</p>
 			{r?.failure && <p>{r.failure}</p>}
-			{before && <Diff before={lines(TaskSpecSchema, before.revision?.task)} after={lines(TaskSpecSchema, r?.task)} />}
+			{before && <Changes key={before.revision?.number} stack={of.stack} before={spec(before)} after={spec(entry)} />}
 			{!entry.current && (
 				<Act
 					title={`Roll back to revision ${r?.number}`}

@@ -6,10 +6,10 @@ import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { ExecService } from "../gen/warren/v1/exec_pb.ts";
 import { TaskState } from "../gen/warren/v1/task_pb.ts";
 import { Logs } from "../logs.tsx";
-import { taskState } from "../service.ts";
+import { taskFacts, taskState } from "../service.ts";
 import { Shell } from "../shell.tsx";
 import { tasksByService } from "../state.ts";
-import { Badge, Facts, For, Loaded, NodeLink, Page, Panel, ServiceLink } from "../ui.tsx";
+import { Badge, Facts, For, Image, Loaded, NodeLink, Page, Panel, ServiceLink } from "../ui.tsx";
 import { Total, useTasks } from "../usage.tsx";
 import { Why } from "../why.tsx";
 import { taskName } from "./service.tsx";
@@ -22,8 +22,8 @@ export function TaskPage({ id }: { id: string }) {
 			{({ entry }) => {
 				const t = entry?.task;
 				if (!entry || !t) return null;
-				const [tone, text] = taskState({ state: t.status?.state ?? 0, health: t.status?.health?.state ?? 0 });
-				const running = t.status?.state === TaskState.RUNNING;
+				const [tone, text] = taskState(taskFacts(entry));
+				const running = t.status?.state === TaskState.RUNNING && !entry.nodeDown;
 				return (
 					<Page
 						title={taskName(entry)}
@@ -51,7 +51,7 @@ export function TaskPage({ id }: { id: string }) {
 										<Badge key="state" tone={tone}>
 											{text}
 										</Badge>,
-										<For key="since" since={t.status?.since} />,
+										!entry.nodeDown && <For key="since" since={t.status?.since} />,
 									],
 								],
 								["Service", <ServiceLink key="service" name={t.serviceName} />],
@@ -59,7 +59,7 @@ export function TaskPage({ id }: { id: string }) {
 								["Address", t.status?.address],
 								["IPv6 address", entry.ipv6Address],
 								["Public IPv6 address", entry.publicIpv6Address],
-								["Image", <code key="image">{entry.image}</code>],
+								["Image", <Image key="image" name={entry.image} />],
 								["Starts", t.status?.attempt],
 							]}
 						/>
@@ -71,7 +71,7 @@ export function TaskPage({ id }: { id: string }) {
 						)}
 						{tone !== "good" && (
 							<Panel title="Why">
-								<Why object={EventObject.TASK} name={id} state={t.status?.since} />
+								<Why object={EventObject.TASK} name={id} state={live ?? t.status?.state} />
 							</Panel>
 						)}
 						<Panel title="Output">

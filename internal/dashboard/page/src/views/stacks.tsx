@@ -1,0 +1,122 @@
+// Stacks, their services and their deploys.
+import { equals } from "@bufbuild/protobuf";
+import { Link } from "wouter-preact";
+import { Act } from "../act.tsx";
+import { all, stacks } from "../api.ts";
+import { Changes } from "../compose.tsx";
+import { conditionColumn, isProblem, problemsFirst, Status, stateWord } from "../condition.tsx";
+import { Events, useChanges } from "../events.tsx";
+import { EventObject } from "../gen/warren/v1/event_pb.ts";
+import { ServiceSpecSchema } from "../gen/warren/v1/service_pb.ts";
+import { type StackDeploy, type StackEntry, StackService, type StackSpec } from "../gen/warren/v1/stack_pb.ts";
+import { allServices, allStacks } from "../state.ts";
+import { Table } from "../table.tsx";
+import { millis } from "../text.ts";
+import { Age, Badge, Loaded, Page, Panel } from "../ui.tsx";
+import { ServiceTable } from "./services.tsx";
+
+const nameOf = (s: StackEntry) => s.stack?.meta?.id ?? "";
+const servicesOf = (stack: string) => allServices.value.filter((s) => s.stack === stack);
+
+export function Stacks() {
+	const load = () =>
+		all(
+			(pageToken) => stacks.listStacks({ pageToken }),
+			(p) => p.stacks,
+		);
+	const fine = (s: StackEntry) => {
+		const services = servicesOf(nameOf(s));
+		return `${services.filter((s) => !isProblem(s.condition)).length} of ${services.length} fine`;
+	};
+	return (
+		<Page title="Stacks">
+			<Loaded load={load} inputs={[allStacks.value]}>
+				{(list) => (
+					<Table
+						items={problemsFirst(list)}
+						id={nameOf}
+						text={(s) => `${nameOf(s)} ${stateWord(s.condition)}`}
+						empty="No stacks yet. Deploy a Compose file: warrenctl stack deploy -c compose.yaml"
+						columns={[
+							{ name: "Name", cell: (s) => <Link href={`/stacks/${nameOf(s)}`}>{nameOf(s)}</Link>, sort: nameOf },
+							conditionColumn(),
+							{ name: "Services", cell: fine, number: true },
+							{ name: "Deploys", cell: (s) => Number(s.stack?.deploy), number: true },
+							{
+								name: "Changed",
+								cell: (s) => (
+									<span>
+										<Age of={s.stack?.meta?.updatedAt} /> ago
+									</span>
+								),
+								sort: (s) => millis(s.stack?.meta?.updatedAt),
+								number: true,
+							},
+						]}
+					/>
+				)}
+			</Loaded>
+		</Page>
+	);
+}
+
+export function StackPage({ name }: { name: string }) {
+	const changes = useChanges(EventObject.STACK);
+	// The table shows the affected services.
+	const condition = allStacks.value.find((s) => s.name === name)?.condition;
+	return (
+		<Page title={name} kind="Stack">
+			<Status of={condition && { ...condition, affected: [] }} />
+			<ServiceTable services={servicesOf(name)} empty={`The stack ${name} has no services.`} name="services" />
+			<Panel title="Deploys">
+				<Loaded load={(signal) => stacks.listStackDeploys({ name }, { signal })} inputs={[name, changes]}>
+					{({ deploys }) => (
+						<ol class="revisions">
+							{deploys.map((d, i) => (
+								<Deploy key={String(d.number)} deploy={d} before={deploys[i + 1]} current={i === 0} />
+							))}
+						</ol>
+					)}
+				</Loaded>
+			</Panel>
+			<Panel title="Events">
+				<Events about={{ objects: [EventObject.STACK] }} name={name} />
+			</Panel>
+		</Page>
+	);
+}
+
+function Deploy({ deploy: d, before, current }: { deploy: StackDeploy; before?: StackDeploy; current: boolean }) {
+	return (
+		<li>
+			<h3>
+				Deploy {String(d.number)} {current && <Badge tone="good">current</Badge>}
+			</h3>
+			<p class="quiet">
+				<Age of={d.meta?.createdAt} /> ago by {d.by}
+				{d.rollbackOf > 0 && `, with the content of deploy ${d.rollbackOf}`}
+			</p>
+			{before && <Changes stack={d.stack} before={changed(before.spec, d.spec)} after={changed(d.spec, before.spec)} />}
+			{!current && (
+				<Act
+					title={`Roll back to deploy ${d.number}`}
+					command={`warrenctl stack rollback ${d.stack} --to ${d.number}`}
+					method={StackService.method.rollBackStack}
+					request={{ name: d.stack, deploy: d.number }}
+				>
+					Roll back to this
+				</Act>
+			)}
+		</li>
+	);
+}
+
+// changed returns a spec without the services that are the same in another one, so that the page need not
+// send all services of a large stack for each deploy.
+function changed(spec: StackSpec | undefined, other: StackSpec | undefined) {
+	if (!spec) return {};
+	const services = spec.services.filter(
+		(a) => !other?.services.some((b) => a.name === b.name && equals(ServiceSpecSchema, a, b)),
+	);
+	return { ...spec, services };
+}

@@ -1,0 +1,135 @@
+// Volumes: where their data is, how large it is, and when it was last backed up.
+import type { ComponentChildren } from "preact";
+import { Link } from "wouter-preact";
+import { all, volumes } from "../api.ts";
+import { conditionColumn, problemsFirst, Status, stateWord } from "../condition.tsx";
+import { useChanges } from "../events.tsx";
+import { EventObject } from "../gen/warren/v1/event_pb.ts";
+import type { VolumeCopyEntry, VolumeEntry } from "../gen/warren/v1/volume_pb.ts";
+import { allVolumes } from "../state.ts";
+import { Table } from "../table.tsx";
+import { bytes, millis, moment, quote } from "../text.ts";
+import { Age, Badge, Facts, Loaded, NodeLink, Page, Panel, Remedy, serviceLinks } from "../ui.tsx";
+import { History, users } from "./objects.tsx";
+
+const nameOf = (v: VolumeEntry) => v.volume?.spec?.name ?? "";
+const sum = (copies: VolumeCopyEntry[]) => copies.reduce((n, c) => n + Number(c.sizeBytes ?? 0), 0);
+
+// size returns the size of copies, as far as their nodes have answered.
+function size(copies: VolumeCopyEntry[]): string {
+	if (copies.length === 0) return "";
+	if (copies.every((c) => c.sizeBytes === undefined)) return "unknown";
+	return `${copies.some((c) => c.counting || c.sizeBytes === undefined) ? "at least " : ""}${bytes(sum(copies))}`;
+}
+
+const LastBackup = ({ of: { lastBackup: b } }: { of: VolumeEntry }) =>
+	b ? (
+		<Link href={`/schedules/${b.schedule}`}>
+			<Age of={b.at} /> ago
+		</Link>
+	) : (
+		<span class="quiet">none</span>
+	);
+
+export function Volumes() {
+	const backups = useChanges(EventObject.SCHEDULE);
+	const load = () =>
+		all(
+			(pageToken) => volumes.listVolumes({ pageToken, sizes: true }),
+			(p) => p.volumes,
+		);
+	return (
+		<Page title="Volumes">
+			<Loaded load={load} inputs={[allVolumes.value, backups]}>
+				{(list) => (
+					<Table
+						items={problemsFirst(list)}
+						id={(v) => v.volume?.meta?.id ?? ""}
+						text={(v) =>
+							[nameOf(v), stateWord(v.condition), ...v.services, ...v.copies.map((c) => c.hostname)].join(" ")
+						}
+						empty="No volumes."
+						columns={[
+							{ name: "Name", cell: (v) => <Link href={`/volumes/${nameOf(v)}`}>{nameOf(v)}</Link>, sort: nameOf },
+							conditionColumn(),
+							{ name: "Size", cell: (v) => size(v.copies), sort: (v) => sum(v.copies), number: true },
+							{ name: "Last backup", cell: (v) => <LastBackup of={v} />, sort: (v) => millis(v.lastBackup?.at) },
+							{
+								name: "Data on",
+								cell: (v) => v.copies.map((c) => c.hostname).join(", ") || v.volume?.spec?.options.type || "",
+							},
+							{
+								name: "Used by",
+								cell: (v) => v.services.length > 0 && serviceLinks(v.services),
+								sort: (v) => v.services.join(),
+							},
+						]}
+					/>
+				)}
+			</Loaded>
+		</Page>
+	);
+}
+
+export function VolumePage({ name }: { name: string }) {
+	const changes = useChanges(EventObject.VOLUME) + useChanges(EventObject.SCHEDULE);
+	const live = allVolumes.value.find((v) => v.name === name);
+	return (
+		<Page title={name} kind="Volume">
+			<Status of={live?.condition} />
+			<Loaded load={(signal) => volumes.getVolume({ name }, { signal })} inputs={[name, changes, live]}>
+				{({ entry }) => entry && <Volume entry={entry} />}
+			</Loaded>
+			<History of={EventObject.VOLUME} name={name} />
+		</Page>
+	);
+}
+
+function Volume({ entry }: { entry: VolumeEntry }) {
+	const { lastBackup: b, copies } = entry;
+	return (
+		<>
+			<Facts
+				facts={[
+					["Size", size(copies)],
+					["Last backup", <LastBackup key="backup" of={entry} />],
+					["Driver", entry.volume?.spec?.driver || "local"],
+					...Object.entries(entry.volume?.spec?.options ?? {}).map(([k, v]): [string, ComponentChildren] => [k, v]),
+					users(entry.services),
+				]}
+			/>
+			<Table
+				items={copies}
+				id={(c) => c.copy?.meta?.id ?? ""}
+				empty="No node has data of this volume."
+				columns={[
+					{
+						name: "Data on",
+						cell: (c) => (
+							<>
+								<NodeLink name={c.hostname} /> {!c.reachable && <Badge tone="bad">not connected</Badge>}
+							</>
+						),
+					},
+					{ name: "Size", cell: (c) => size([c]), sort: (c) => sum([c]), number: true },
+					{ name: "Tasks", cell: (c) => c.copy?.slots.join(", ") },
+				]}
+			/>
+			{b && (
+				<Panel title="Last backup">
+					<Facts
+						facts={[
+							["Written", moment(b.at)],
+							["Size", bytes(b.sizeBytes)],
+							["File", <code key="file">{b.file}</code>],
+							["On the machine of", b.manager],
+						]}
+					/>
+					<Remedy
+						text={`To replace the data by this backup: \`warrenctl volume restore ${quote(nameOf(entry))} --latest --replace\``}
+					/>
+				</Panel>
+			)}
+		</>
+	);
+}
