@@ -84,9 +84,9 @@ func TestStackListShowsWhenServicesBecomeReady(t *testing.T) {
 	deployShop(t, c, "missing")
 	b := open(t, c.Client)
 	b.visit("/stacks")
-	b.sees("0 of 1 fine")
+	b.sees("0 of 1 OK")
 	deployShop(t, c, "shop:1")
-	b.sees("1 of 1 fine")
+	b.sees("1 of 1 OK")
 }
 
 func TestOpenOverviewShowsUnreachableManager(t *testing.T) {

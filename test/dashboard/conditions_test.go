@@ -9,7 +9,7 @@ import (
 // until waits until an expression in JavaScript is true.
 func (b *browser) until(condition string) {
 	b.t.Helper()
-	b.do("wait until "+condition, chromedp.PollFunction[chromedp.Void]("() => "+condition))
+	b.do("wait until "+condition, chromedp.PollFunction[chromedp.Void]("() => !!("+condition+")"))
 }
 
 // An open page shows what is down with a lost machine, and that it works again when the machine is back.
@@ -38,7 +38,7 @@ func TestLostMachine(t *testing.T) {
 	}
 
 	b.visit("/services/shop_api")
-	b.sees("degraded")
+	b.sees("degraded", "Affected by")
 	c.Node("m3").Connect()
 	b.until(`document.querySelector(".status .badge").innerText === "working"`)
 }
@@ -63,6 +63,7 @@ func TestListsAndSettings(t *testing.T) {
 
 	b.visit("/services/shop_web")
 	b.sees("Processors\n0.3", "Memory\n192 MiB", "Requests\n12/s", "Errors (5xx)\n3/s")
+	b.until(`document.querySelector("svg[aria-label='Memory, at most 384 MiB']")`) // of the history
 	b.click("Settings")
 	b.sees("memory: 200M", `- "8080:80"`, "host: shop.example.com")
 	b.visit("/stacks/shop")

@@ -97,6 +97,7 @@ import (
 //	                       open the address in the browser; M runs warren-ingress
 //	page visit PATH        open another path of the same address
 //	page shows TEXT        wait until the page shows the text
+//	page matches REGEXP    wait until the text of the page matches
 //	page click TEXT        click the button or link with this text
 //	page fill NAME TEXT    replace the text in the field with this name
 //	page type TEXT         type the text and Enter into the element that has the focus

@@ -49,6 +49,8 @@ const whenChanged = `(done, argument) => new Promise(resolve => {
 
 const shows = `text => document.body?.textContent.includes(text)`
 
+const pageMatches = `pattern => new RegExp(pattern).test(document.body?.textContent)`
+
 // click finds a button or link and clicks it in one step, because the page may move it at any time.
 // Like a user, it cannot reach what is behind a dialog.
 const click = `text => {
@@ -206,6 +208,8 @@ func (p *page) do(verb, text string) error {
 		step = chromedp.Navigate(p.origin + text)
 	case "shows":
 		step = waitFor(shows, text)
+	case "matches":
+		step = waitFor(pageMatches, text)
 	case "click":
 		step = waitFor(click, text)
 	case "delay":

@@ -52,8 +52,12 @@ func (m *machine) Changed() <-chan struct{} { return m.node.ingress.facts }
 func (m *machine) Watch(ctx context.Context, what *warrenv1.UsagePurpose, emit func(*warrenv1.NodeUsage) error) error {
 	ticker := time.NewTicker(what.GetInterval().AsDuration())
 	defer ticker.Stop()
-	for {
-		if err := emit(m.usage(what)); err != nil {
+	for first := true; ; first = false {
+		u := m.usage(what)
+		if first && (what.GetMachinesOnly() || what.GetByService() && what.GetServiceId() != "") {
+			u.History = m.history(what)
+		}
+		if err := emit(u); err != nil {
 			return err
 		}
 		select {
@@ -62,6 +66,19 @@ func (m *machine) Watch(ctx context.Context, what *warrenv1.UsagePurpose, emit f
 			return ctx.Err()
 		}
 	}
+}
+
+// history returns the last half hour, in which the services used twice as much memory as now.
+func (m *machine) history(what *warrenv1.UsagePurpose) (all []*warrenv1.NodeUsage) {
+	for ago := 30 * time.Minute; ago > 0; ago -= time.Minute {
+		u := m.usage(what)
+		u.At = timestamppb.New(time.Now().Add(-ago))
+		for _, s := range u.GetServices() {
+			s.MemoryBytes *= 2
+		}
+		all = append(all, u)
+	}
+	return all
 }
 
 func (m *machine) usage(what *warrenv1.UsagePurpose) *warrenv1.NodeUsage {

@@ -12,7 +12,8 @@ export async function composeFile(stack: string, spec: Spec, signal: AbortSignal
 	const body = toBinary(StackSpecSchema, create(StackSpecSchema, spec)) as Uint8Array<ArrayBuffer>;
 	const response = await fetch(`/api/compose?stack=${encodeURIComponent(stack)}`, { method: "POST", body, signal });
 	if (!response.ok) throw new Error(await response.text());
-	return response.text();
+	// Otherwise a diff would show the first service of a file as a change of this line too.
+	return (await response.text()).replace(/^services: \{\}$/m, "services:");
 }
 
 // Yaml shows keys and comments in colours.

@@ -1,5 +1,6 @@
 // Shows the conditions that the managers send: whether an object works, why not, and what helps.
 import { computed } from "@preact/signals";
+import type { ComponentChildren } from "preact";
 import { Link } from "wouter-preact";
 import { type Condition, ConditionState } from "./gen/warren/v1/condition_pb.ts";
 import { EventObject } from "./gen/warren/v1/event_pb.ts";
@@ -71,18 +72,32 @@ export function ObjectLink({ object, name }: { object: EventObject; name: string
 	return path ? <Link href={path}>{name}</Link> : name;
 }
 
+const chip = (a: { object: EventObject; name: string; state: ConditionState }) => (
+	<Link key={`${a.object} ${a.name}`} href={pathOf(a.object, a.name)} class={`chip ${toneOf(a)}`}>
+		{a.object !== EventObject.SERVICE && `${word(EventObject, a.object)} `}
+		{a.name} <small>{stateWord(a)}</small>
+	</Link>
+);
+
+// AffectedBy links the objects whose conditions name an object as affected.
+export function AffectedBy({ object, name }: { object: EventObject; name: string }) {
+	const causes = problems.value.filter((p) => p.condition.affected.some((a) => a.object === object && a.name === name));
+	if (causes.length === 0) return null;
+	return (
+		<p class="chips affected">
+			<span class="quiet">Affected by</span>
+			{causes.map((p) => chip({ ...p, state: p.condition.state }))}
+		</p>
+	);
+}
+
 // Affected lists the objects that are down or degraded with another one.
 export function Affected({ of: c }: { of: Pick<Condition, "affected" | "affectedCount"> }) {
 	if (c.affected.length === 0) return null;
 	return (
 		<p class="chips affected">
 			<span class="quiet">Affects</span>
-			{c.affected.map((a) => (
-				<Link key={`${a.object}${a.name}`} href={pathOf(a.object, a.name)} class={`chip ${toneOf(a)}`}>
-					{a.object === EventObject.VOLUME && "volume "}
-					{a.name} <small>{stateWord(a)}</small>
-				</Link>
-			))}
+			{c.affected.map(chip)}
 			{c.affectedCount > c.affected.length && <span class="quiet">and {c.affectedCount - c.affected.length} more</span>}
 		</p>
 	);
@@ -98,7 +113,15 @@ export const Explanation = ({ of: c }: { of: Condition }) => (
 );
 
 // Status is the first thing in the view of an object.
-export function Status({ of: c, tags = [] }: { of: Condition | undefined; tags?: string[] }) {
+export function Status({
+	of: c,
+	tags = [],
+	children,
+}: {
+	of?: Condition;
+	tags?: string[];
+	children?: ComponentChildren;
+}) {
 	if (!c) return null;
 	return (
 		<section class={`status ${toneOf(c)}`} aria-label="Condition">
@@ -106,6 +129,7 @@ export function Status({ of: c, tags = [] }: { of: Condition | undefined; tags?:
 				<StateBadge of={c} /> <Tags of={tags} /> {c.since && <For since={c.since} />}
 			</p>
 			<Explanation of={c} />
+			{children}
 		</section>
 	);
 }

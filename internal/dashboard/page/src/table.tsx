@@ -107,7 +107,7 @@ export function Table<T>(props: {
 				<p class="empty">{query ? `Nothing matches "${query}".` : props.empty}</p>
 			) : (
 				<div class="scroll">
-					<table class={props.columns.length > 5 ? "rows wide" : "rows"}>
+					<table class="rows">
 						<thead>
 							<tr>
 								{props.columns.map((c) =>

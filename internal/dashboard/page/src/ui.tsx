@@ -168,7 +168,16 @@ export const Tags = ({ of }: { of: string[] }) => (
 	</>
 );
 
-export const Image = ({ name }: { name: string }) => <code title={name}>{shortImage(name)}</code>;
+// Image shows the name of an image. A long name wraps after a slash.
+export const Image = ({ name }: { name: string }) => (
+	<code title={name} class="image">
+		{shortImage(name)
+			.split(/(?<=\/)/)
+			.map((part, i) => (
+				<span key={i}>{part}</span>
+			))}
+	</code>
+);
 
 // Meter shows a share from 0 to 1 as a bar, with the percentage.
 export const Meter = ({ share, name }: { share: number; name?: string }) => (

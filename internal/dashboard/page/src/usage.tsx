@@ -17,7 +17,7 @@ const steps = 60; // of a chart
 // A sample counts for this long after it has arrived, in ms. Then its node has stopped answering.
 const fresh = 15_000;
 // The charts show at least shortestSpan, and at most an hour. Older samples are thinned to one a minute.
-const shortestSpan = 4 * minute;
+const shortestSpan = 2 * minute;
 
 // Sample is what a node used between two times, in ms on the clock of the browser.
 interface Sample {

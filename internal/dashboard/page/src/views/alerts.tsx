@@ -5,7 +5,7 @@ import { type Alert, AlertKind, type AlertReceiverEntry } from "../gen/warren/v1
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { tick } from "../state.ts";
 import { Table } from "../table.tsx";
-import { millis, word } from "../text.ts";
+import { word } from "../text.ts";
 import { Age, Badge, For, Loaded, marked, Page, Panel, Remedy } from "../ui.tsx";
 
 // useAlertInputs returns values that change when the alerts should be loaded again. No stream reports
@@ -63,10 +63,14 @@ export function Alerts() {
 								},
 								{
 									name: "Condition",
-									cell: (a) => (a.state ? <StateBadge of={a} /> : <Badge tone="warn">warning</Badge>),
+									cell: (a) => (
+										<p class="head">
+											{a.state ? <StateBadge of={a} /> : <Badge tone="warn">warning</Badge>}{" "}
+											{a.since && <For since={a.since} />}
+										</p>
+									),
 									sort: rank,
 								},
-								{ name: "Open", cell: (a) => a.since && <For since={a.since} />, sort: (a) => -millis(a.since) },
 								{ name: "Problem", cell: (a) => <Description of={a} />, text: true },
 							]}
 						/>

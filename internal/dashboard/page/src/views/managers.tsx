@@ -7,7 +7,7 @@ import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { allManagers, allNodes } from "../state.ts";
 import { Table } from "../table.tsx";
 import { millis, moment } from "../text.ts";
-import { Facts, Loaded, NodeLink, Notices, Page, Panel, Remedy } from "../ui.tsx";
+import { Facts, Loaded, NodeLink, Page, Panel, Remedy } from "../ui.tsx";
 
 const nameOf = (m: Manager) => m.hostname || m.id;
 const roleOf = (m: Manager) => (m.leader ? "leader" : m.voter ? "follower" : "no vote yet");
@@ -29,7 +29,6 @@ export function Managers() {
 								["Needed for changes", c.quorum],
 							]}
 						/>
-						<Notices texts={c.notices} />
 						<Table
 							items={problemsFirst(c.managers)}
 							name="managers"

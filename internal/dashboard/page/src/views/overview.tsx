@@ -17,7 +17,7 @@ import { type Condition, ConditionState } from "../gen/warren/v1/condition_pb.ts
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { ServiceKind } from "../gen/warren/v1/overview_pb.ts";
 import { serviceTags } from "../service.ts";
-import { allManagers, allNodes, allServices, allStacks, allVolumes, rollouts, tick } from "../state.ts";
+import { allManagers, allNodes, allServices, allStacks, allVolumes, connected, rollouts, tick } from "../state.ts";
 import { count, word } from "../text.ts";
 import { For, Loaded, marked, Notices, Page, Panel, ServiceLink, Tags } from "../ui.tsx";
 import { MachineCharts, useMachines } from "../usage.tsx";
@@ -39,8 +39,8 @@ export function Overview() {
 				<Tile name="Managers" of={allManagers.value.flatMap((m) => m.manager ?? [])} />
 				<Tile name="Volumes" of={allVolumes.value} />
 			</div>
-			<Warnings />
 			<Problems />
+			<Warnings />
 			<Rollouts />
 			<Usage />
 		</Page>
@@ -81,6 +81,7 @@ function Verdict() {
 	} else if (changing > 0) {
 		[tone, text] = ["busy", `${count(changing, "service")} ${changing === 1 ? "is" : "are"} starting or changing`];
 	}
+	if (!connected.value) [tone, text] = ["quiet", `Last known: ${text}`];
 	return (
 		<p class={`verdict ${tone}`} role="status">
 			{text.charAt(0).toUpperCase() + text.slice(1)}
@@ -98,7 +99,7 @@ function Tile({ name, of }: { name: string; of: { condition?: Condition }[] }) {
 		<Link href={`/${name.toLowerCase()}`} class="tile">
 			<span>{name}</span>
 			<span>
-				<strong>{of.filter((o) => !isProblem(o.condition)).length}</strong> of {of.length} fine
+				<strong>{of.filter((o) => !isProblem(o.condition)).length}</strong> of {of.length} OK
 			</span>
 			<span class="parts">
 				{states.map((c) => {

@@ -5,7 +5,7 @@ import { Link } from "wouter-preact";
 import { Act, may } from "../act.tsx";
 import { services, tasks } from "../api.ts";
 import { Changes, composeFile, Yaml } from "../compose.tsx";
-import { Status, TaskBadge } from "../condition.tsx";
+import { AffectedBy, Status, TaskBadge } from "../condition.tsx";
 import { Events } from "../events.tsx";
 import type { TaskSpec } from "../gen/warren/v1/container_pb.ts";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
@@ -33,7 +33,9 @@ export function ServicePage({ name, tab = "" }: { name: string; tab?: string }) 
 			kind={s.kind === ServiceKind.JOB ? "Job" : "Service"}
 			aside={<Actions key={s.id} service={s} />}
 		>
-			<Status of={s.condition} tags={serviceTags(s)} />
+			<Status of={s.condition} tags={serviceTags(s)}>
+				<AffectedBy object={EventObject.SERVICE} name={s.name} />
+			</Status>
 			<MoreCauses object={EventObject.SERVICE} name={s.id} condition={s.condition} />
 			<Details service={s} />
 			<nav class="tabs" aria-label="Parts">

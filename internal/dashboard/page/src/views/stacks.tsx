@@ -24,9 +24,9 @@ export function Stacks() {
 			(pageToken) => stacks.listStacks({ pageToken }),
 			(p) => p.stacks,
 		);
-	const fine = (s: StackEntry) => {
+	const tally = (s: StackEntry) => {
 		const services = servicesOf(nameOf(s));
-		return `${services.filter((s) => !isProblem(s.condition)).length} of ${services.length} fine`;
+		return `${services.filter((s) => !isProblem(s.condition)).length} of ${services.length} OK`;
 	};
 	return (
 		<Page title="Stacks">
@@ -40,7 +40,7 @@ export function Stacks() {
 						columns={[
 							{ name: "Name", cell: (s) => <Link href={`/stacks/${nameOf(s)}`}>{nameOf(s)}</Link>, sort: nameOf },
 							conditionColumn(),
-							{ name: "Services", cell: fine, number: true },
+							{ name: "Services", cell: tally, number: true },
 							{ name: "Deploys", cell: (s) => Number(s.stack?.deploy), number: true },
 							{
 								name: "Changed",

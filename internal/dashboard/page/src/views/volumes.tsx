@@ -2,7 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { Link } from "wouter-preact";
 import { all, volumes } from "../api.ts";
-import { conditionColumn, problemsFirst, Status, stateWord } from "../condition.tsx";
+import { AffectedBy, conditionColumn, problemsFirst, Status, stateWord } from "../condition.tsx";
 import { useChanges } from "../events.tsx";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import type { VolumeCopyEntry, VolumeEntry } from "../gen/warren/v1/volume_pb.ts";
@@ -76,7 +76,9 @@ export function VolumePage({ name }: { name: string }) {
 	const live = allVolumes.value.find((v) => v.name === name);
 	return (
 		<Page title={name} kind="Volume">
-			<Status of={live?.condition} />
+			<Status of={live?.condition}>
+				<AffectedBy object={EventObject.VOLUME} name={name} />
+			</Status>
 			<Loaded load={(signal) => volumes.getVolume({ name }, { signal })} inputs={[name, changes, live]}>
 				{({ entry }) => entry && <Volume entry={entry} />}
 			</Loaded>
