@@ -68,7 +68,7 @@ export function Changes({ stack, before, after }: { stack: string; before: Spec;
 					<pre class="diff">
 						{changedLines(old, next).map((line, i) => (
 							<span key={i} class={signs[line.charAt(0)]}>
-								{`${line.charAt(0)} ${shortDigests(line.slice(1))}\n`}
+								{`${line.charAt(0)} ${shortDigests(line.slice(1))}`}
 							</span>
 						))}
 					</pre>

@@ -141,7 +141,7 @@ function Problems() {
 				{shown.map(({ object, name, condition }) => (
 					<li key={`${object} ${name}`}>
 						<div>
-							<h3>
+							<h3 class="head">
 								<small>{word(EventObject, object)}</small> <ObjectLink object={object} name={name} />
 							</h3>
 							<p class="head">

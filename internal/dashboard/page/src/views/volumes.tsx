@@ -108,9 +108,9 @@ function Volume({ entry }: { entry: VolumeEntry }) {
 					{
 						name: "Data on",
 						cell: (c) => (
-							<>
+							<p class="head">
 								<NodeLink name={c.hostname} /> {!c.reachable && <Badge tone="bad">not connected</Badge>}
-							</>
+							</p>
 						),
 					},
 					{ name: "Size", cell: (c) => size([c]), sort: (c) => sum([c]), number: true },
