@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -26,7 +27,9 @@ func (s *served) fromTool(method, path string) (status int, body string) {
 	before := s.caller
 	s.caller = caller.Caller{Role: warrenv1.Role_ROLE_AGENT, Name: "n1"}
 	defer func() { s.caller = before }()
-	r, err := http.NewRequestWithContext(s.t.Context(), method, s.url+"/v1.45"+path, http.NoBody)
+	ctx, cancel := context.WithTimeout(s.t.Context(), 20*time.Second) // a stream that was not refused has no end
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, method, s.url+"/v1.45"+path, http.NoBody)
 	if err != nil {
 		s.t.Fatal(err)
 	}
