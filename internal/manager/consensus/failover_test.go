@@ -172,3 +172,36 @@ func TestMultiplierExtendsElectionTimeout(t *testing.T) {
 		}
 	})
 }
+
+func TestElectionSucceedsOnSlowDisks(t *testing.T) {
+	for _, write := range []time.Duration{20 * time.Millisecond, 100 * time.Millisecond, 400 * time.Millisecond} {
+		story(t, three, func(t *testing.T, c *cluster) {
+			c.network.Delay(func(string, string) time.Duration { return rand.N(2 * time.Millisecond) })
+			var took []time.Duration
+			deposed := 0
+			for range 9 {
+				leader := c.leader()
+				leader.stop()
+				began := time.Now()
+				for _, m := range c.members {
+					if m != leader {
+						m.disk.DelayVotes(write/2 + rand.N(write))
+						go m.ReplaceLeader(leader.id)
+					}
+				}
+				next := c.leader(leader.id)
+				took = append(took, time.Since(began))
+				term := next.Stats().Term
+				c.start(leader.id)
+				if time.Sleep(10 * time.Second); c.leader().Stats().Term != term {
+					deposed++
+				}
+			}
+			slices.Sort(took)
+			t.Logf("with writes of %v: median %v, worst %v, %d new leaders deposed", write, took[len(took)/2], took[len(took)-1], deposed)
+			if took[len(took)/2] > time.Second+14*write || deposed > 2 {
+				t.Error("the elections disturb each other")
+			}
+		})
+	}
+}

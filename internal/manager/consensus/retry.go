@@ -31,12 +31,15 @@ func (n *Node) retryElections(closing <-chan struct{}) {
 		// the same time. It grows while there is no leader, because votes on slow disks take long.
 		pause := max(n.options.scale(electionTurn), min(time.Since(lost)/4, n.timings.ElectionTimeout/2))
 		paused := time.After(pause + rand.N(pause))
-		wins := n.wouldWin(term+1, closing)
+		wins := n.wouldWin(term, closing)
 		select {
 		case <-paused:
 		case <-closing:
 			return
 		}
+		// Another member may have started an election during the pause. With a slow disk, its request
+		// for votes has not arrived yet, but it refuses the second pre-vote or answers it late.
+		wins = wins && n.mayCampaign() && n.wouldWin(term, closing)
 		undisturbed := n.settledTerm() == term && n.raft.LastContact().Equal(contact) && !n.replacing.Load()
 		if wins && undisturbed && n.mayCampaign() {
 			n.startElection()
@@ -60,9 +63,9 @@ func (n *Node) settledTerm() uint64 {
 	return n.raft.CurrentTerm()
 }
 
-// wouldWin asks the other voters for pre-votes, and reports whether a majority would elect this node
-// in a term. Members that still have a leader refuse. A pre-vote changes nothing, so a node that is
-// only cut off cannot depose the leader.
+// wouldWin asks the other voters for pre-votes, and reports whether a majority would elect this
+// node. Members refuse if they still have a leader, or have begun a later term than the given one. A
+// pre-vote changes nothing, so a node that is only cut off cannot depose the leader.
 func (n *Node) wouldWin(term uint64, closing <-chan struct{}) bool {
 	request := &raft.RequestPreVoteRequest{RPCHeader: n.header(), Term: term}
 	request.LastLogIndex, request.LastLogTerm = n.lastEntry()

@@ -7,7 +7,9 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -18,6 +20,7 @@ import (
 type Disk struct {
 	*raft.InmemStore // stores the term and the vote
 	snapshots        *snapshots
+	voteDelay        atomic.Int64 // see DelayVotes
 
 	mu    sync.Mutex
 	full  bool
@@ -57,6 +60,23 @@ func (d *Disk) Hang() (end func()) {
 		d.hangs = nil
 		close(hangs)
 	}
+}
+
+// DelayVotes makes each write of a new term, and each of the two writes of a vote, take this long.
+func (d *Disk) DelayVotes(delay time.Duration) { d.voteDelay.Store(int64(delay)) }
+
+// Set implements raft.StableStore.
+func (d *Disk) Set(key, value []byte) error {
+	time.Sleep(time.Duration(d.voteDelay.Load()))
+	return d.InmemStore.Set(key, value)
+}
+
+// SetUint64 implements raft.StableStore.
+func (d *Disk) SetUint64(key []byte, value uint64) error {
+	if stored, _ := d.GetUint64(key); stored != value { // 0 if there is no value
+		time.Sleep(time.Duration(d.voteDelay.Load()))
+	}
+	return d.InmemStore.SetUint64(key, value)
 }
 
 // StoreLog implements raft.LogStore.
