@@ -348,17 +348,17 @@ func (a *agent) start(ctx context.Context) (err error) {
 			a.Logger.Warn("changes of the machine's devices are not reported until the next session", "error", err)
 		}
 	})
+	a.copies = storage.NewCopies(a.runtime, a.tasks.Tasks, a.Logger)
 	a.inside = inside{
 		Meter: usage.New(usage.Sources{
 			Tasks: a.tasks.Tasks, Container: a.runtime.Usage, Disk: a.runtime.DiskUsage,
 			Requests: func() map[string]usage.Requests { return a.ingress.AnsweredRequests() },
 		}),
 		Keeper: storage.New(storage.Options{
-			Engine: a.runtime, Tasks: a.tasks.Tasks, Retention: a.ImageRetention,
+			Engine: a.runtime, Tasks: a.tasks.Tasks, Kept: a.copies.Keeps, Retention: a.ImageRetention,
 			DataDir: a.DataDir, OutputDir: a.outputDir(), VolumeDir: a.volumes.Dir(), NamedVolumeDir: a.volumes.NamedDir(), Output: a.output, Logger: a.Logger,
 		}),
 	}
-	a.copies = storage.NewCopies(a.runtime, a.tasks.Tasks, a.Logger)
 	a.opened.run(ctx, a.copies.Run)
 	a.opened.run(ctx, a.copies.Prefetch)
 	a.opened.run(ctx, a.inside.Run)

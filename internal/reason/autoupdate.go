@@ -60,6 +60,9 @@ func UpdateObstacle(o *warrenv1.UpdateObstacle, service string) (problem, remedy
 	case warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_IMAGES_DELETED:
 		return "each new image of " + image + " is replaced and deleted before it has the minimum age",
 			"give each image a tag of its own, or wait less: " + update + " --auto-update-min-age`"
+	case warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_PUSHED_WITH_FEWER_RIGHTS:
+		return image + " is not installed, because the service " + texts.FirstLine(o.GetText()),
+			"let a user with the service's rights push the image, or choose it by its digest: " + update + " --image " + o.GetImage() + "`"
 	}
 	return texts.Enum(o.GetCode()) + because, ""
 }

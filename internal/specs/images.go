@@ -1,9 +1,12 @@
 package specs
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/distribution/reference"
+
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // ImageRepository returns the full name of an image without its tag and digest, such as
@@ -39,4 +42,31 @@ func WithDigest(image, digest string) string {
 		image += ":" + tag
 	}
 	return image + "@" + digest
+}
+
+// RevisionImages returns the images that a task of a revision pulls, with their digests if these are
+// known. The first one is the image of the program, and the others are those of its steps.
+func RevisionImages(r *warrenv1.Revision) []string {
+	image := r.GetTask().GetContainer().GetImage()
+	if r.GetImageDigest() != "" && !strings.Contains(image, "@") {
+		image += "@" + r.GetImageDigest()
+	}
+	return append([]string{image}, StepImages(r)...)
+}
+
+const (
+	// defaultImageSpace is the default of ClusterSpec.image_space_bytes.
+	defaultImageSpace = 50 << 30
+	// defaultStackShare is the part of the image space that a stack without a quota gets, as a divisor.
+	defaultStackShare = 4
+)
+
+// ImageSpace returns the limit for the total size of all pushed images.
+func ImageSpace(cluster *warrenv1.ClusterSpec) uint64 {
+	return cmp.Or(cluster.GetImageSpaceBytes(), defaultImageSpace)
+}
+
+// StackImageSpace returns the limit for the total size of the images that users of a stack push.
+func StackImageSpace(cluster *warrenv1.ClusterSpec, stack string) uint64 {
+	return cmp.Or(cluster.GetStackQuotas()[stack].GetImageSpaceBytes(), ImageSpace(cluster)/defaultStackShare)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -28,6 +29,7 @@ type Pull struct {
 	cancel context.CancelFunc
 
 	sending sync.Mutex // held while a message is sent
+	pushed  atomic.Bool
 
 	mu        sync.Mutex
 	call      Call                                 // nil if no manager answers
@@ -52,6 +54,9 @@ func (s *Share) Begin(ctx context.Context, image, digest string) *Pull {
 	go p.report()
 	return p
 }
+
+// Pushed reports whether a manager has answered that a user has pushed the image to the cluster.
+func (p *Pull) Pushed() bool { return p.pushed.Load() }
 
 // End ends the pull. All readers must be closed.
 func (p *Pull) End() {
@@ -104,6 +109,9 @@ func (p *Pull) receive(call Call) {
 			return
 		}
 		source := m.GetSource()
+		if source.GetPushed() {
+			p.pushed.Store(true)
+		}
 		p.mu.Lock()
 		answer, download := p.answers[source.GetDigest()], p.downloads[source.GetDigest()]
 		delete(p.answers, source.GetDigest())

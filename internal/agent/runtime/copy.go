@@ -86,9 +86,8 @@ func (r *Runtime) Copy(ctx context.Context, image string, whole bool) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer r.copies.start(name, stop)()
 	err = r.do(ctx, func(ctx context.Context) error {
-		copied, err := r.pull(ctx, named, func(string) {}, transferKind{copy: true, whole: whole})
+		_, err := r.pull(ctx, named, func(string) {}, transferKind{copy: true, whole: whole, tag: tagOf(image)})
 		if err == nil {
-			r.noteTag(ctx, tagOf(image), copied)
 			return nil
 		}
 		if _, missing := r.client.ImageService().Get(context.WithoutCancel(ctx), name); missing == nil {

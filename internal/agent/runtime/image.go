@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -78,16 +77,14 @@ type imageCache struct {
 	mu      sync.Mutex
 	configs map[string]*imageConfig // by digest
 	pulling map[string]chan struct{}
-	wanted  map[string]time.Time // when each name was last requested
-	// tags has the tags for which storeTag was called since the start of the agent, by digest.
-	tags    map[string][]string
+	wanted  map[string]time.Time     // when each name was last requested
 	growths map[digest.Digest]growth // by the digest of the configuration
 }
 
 func newImageCache() imageCache {
 	return imageCache{
 		configs: make(map[string]*imageConfig), pulling: make(map[string]chan struct{}),
-		wanted: make(map[string]time.Time), tags: make(map[string][]string), growths: make(map[digest.Digest]growth),
+		wanted: make(map[string]time.Time), growths: make(map[digest.Digest]growth),
 	}
 }
 
@@ -108,19 +105,6 @@ func (c *imageCache) forget(digest string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.configs, digest)
-	delete(c.tags, digest)
-}
-
-func (c *imageCache) hasTag(digest, tag string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return slices.Contains(c.tags[digest], tag)
-}
-
-func (c *imageCache) addTag(digest, tag string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.tags[digest] = append(c.tags[digest], tag)
 }
 
 // lock waits until no other caller pulls or removes the image with this name, and then locks the
@@ -170,7 +154,8 @@ func (c *imageCache) settled(ctx context.Context, name string) error {
 // If the name contains a digest, NAME@sha256:…, Pull uses an image on the node that has this
 // digest, whatever its name is, and does not contact the registry. If the name contains only a tag,
 // Pull asks the registry which image the tag means. If the registry does not answer, Pull uses the
-// node's own image with this tag. It also does so if a user has stored the image on the node.
+// image that the registry had under this tag before. If a user has stored an image with this name on
+// the node, Pull always uses that image.
 //
 // The parameter `progress` may be nil. During a pull, Pull calls `progress` with status texts for
 // users, first at once and then at most every 200 ms.
@@ -208,19 +193,22 @@ func (r *Runtime) Pull(ctx context.Context, image string, progress func(string))
 	}
 	if _, pinned := named.(reference.Digested); err == nil && !pinned && present.Labels[labelPulled] != "" {
 		if newer := r.moved(ctx, named, present.Target.Digest); newer != "" {
-			return r.Pull(ctx, newer, progress)
+			pulled, err := r.Pull(ctx, newer, progress)
+			if err == nil {
+				r.noteTag(ctx, name, newer)
+			}
+			return pulled, err
 		}
 	}
 	if errdefs.IsNotFound(err) {
 		present, err = r.pulls.Do(ctx, name, progress, func(ctx context.Context, progress func(string)) (images.Image, error) {
 			defer r.copies.release(name)
-			return r.pullMissing(ctx, named, progress)
+			return r.pullMissing(ctx, named, tag, progress)
 		})
 	}
 	if err != nil {
 		return workload.Image{}, pullFailed(named, err)
 	}
-	r.noteTag(ctx, tag, present)
 	pulled := workload.Image{Name: name, Digest: present.Target.Digest.String()}
 	if config := r.images.config(pulled.Digest); config != nil {
 		pulled.Health, pulled.ExposedPort = config.health, lowestExposedPort(config.ExposedPorts)
@@ -228,8 +216,8 @@ func (r *Runtime) Pull(ctx context.Context, image string, progress func(string))
 	return pulled, nil
 }
 
-// pullMissing pulls an image if it is still missing.
-func (r *Runtime) pullMissing(ctx context.Context, named reference.Named, progress func(string)) (image images.Image, err error) {
+// pullMissing pulls an image if it is still missing. `tag` is the same as in transferKind.
+func (r *Runtime) pullMissing(ctx context.Context, named reference.Named, tag string, progress func(string)) (image images.Image, err error) {
 	unlock, err := r.images.lock(ctx, named.String())
 	if err != nil {
 		return image, err
@@ -237,14 +225,15 @@ func (r *Runtime) pullMissing(ctx context.Context, named reference.Named, progre
 	defer unlock()
 	err = r.do(ctx, func(ctx context.Context) (err error) {
 		if image, err = r.present(ctx, named.String()); errdefs.IsNotFound(err) {
-			image, err = r.pull(ctx, named, progress, transferKind{})
+			image, err = r.pull(ctx, named, progress, transferKind{tag: tag})
 		}
 		return err
 	})
 	return image, err
 }
 
-// present returns the image with this name, or a not-found error if it is missing or incomplete.
+// present returns the image with this name, or a not-found error if it is missing or incomplete, or if
+// the name is an unconfirmed tag.
 func (r *Runtime) present(ctx context.Context, name string) (images.Image, error) {
 	image, err := r.client.ImageService().Get(ctx, name)
 	if errdefs.IsNotFound(err) {
@@ -252,6 +241,9 @@ func (r *Runtime) present(ctx context.Context, name string) (images.Image, error
 	}
 	if err != nil {
 		return images.Image{}, err
+	}
+	if isUnconfirmed(image) {
+		return images.Image{}, errdefs.ErrNotFound
 	}
 	if r.images.config(image.Target.Digest.String()) != nil {
 		return image, nil
@@ -368,6 +360,8 @@ type transferKind struct {
 	copy bool
 	// whole is set if a copy needs all blobs of the image, and not only those for the platform of this node.
 	whole bool
+	// tag is the name REPOSITORY:TAG if the image was requested by tag and digest.
+	tag string
 }
 
 // pull pulls an image from other nodes, or from its registry.
@@ -406,6 +400,9 @@ func (r *Runtime) pull(ctx context.Context, named reference.Named, progress func
 			client.WithImageHandler(transfer),
 			client.WithResolver(transfer.Resolver(ctx)),
 		}
+		if _, pinned := named.(reference.Digested); !pinned {
+			options = append(options, client.WithPullLabel(labelConfirmed, "true"))
+		}
 		if !kind.whole { // room expects one manifest, and not those of several platforms at the same time
 			options = append(options, client.WithImageHandlerWrapper(room.Handler))
 		}
@@ -433,6 +430,9 @@ func (r *Runtime) pull(ctx context.Context, named reference.Named, progress func
 	}
 	if err != nil {
 		return images.Image{}, explainPull(err, named, r.options.Registries.DockerConfig, indexPlatforms(ctx, r.client.ContentStore(), transfer.Index()))
+	}
+	if !kind.whole && !transfer.Pushed() {
+		r.confirmTag(kind.tag, pulled)
 	}
 	if kind.copy {
 		return pulled, nil

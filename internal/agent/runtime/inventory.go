@@ -26,7 +26,13 @@ const (
 	labelPulled      = "warren.pulled"       // pulled by an agent for a task
 	labelUnusedSince = "warren.unused-since" // when it was first noticed that no task uses it
 	labelCopy        = "warren.copy"         // the managers want the node to keep it
+	labelConfirmed   = "warren.confirmed"    // the name is a tag, and the registry had this image under it
+	labelPushedAt    = "warren.pushed-at"    // when a user pushed it, until the managers decide about its copies
 )
+
+// newPushTime is how long a node keeps an image that a user has pushed to it, if the managers do not
+// ask for this. Usually they do within a second, and a new leader after ten seconds.
+const newPushTime = 10 * time.Minute
 
 // StoredImage is an image on this node, with all its names.
 type StoredImage struct {
@@ -36,6 +42,9 @@ type StoredImage struct {
 	Pulled bool
 	// Copy is set if the managers want the node to keep the image, although perhaps no task needs it.
 	Copy bool
+	// JustPushed is set if a user has pushed the image to this node, and the managers have not yet decided
+	// which nodes keep it. The node may have the only copy.
+	JustPushed bool
 	// UnusedSince is the time that NoteUnused has recorded, or zero if the image is in use.
 	UnusedSince time.Time
 	// Pieces has the sizes in bytes of the image's blobs and unpacked layers, by name. Images can
@@ -86,6 +95,9 @@ func (r *Runtime) Images(ctx context.Context) ([]StoredImage, error) {
 		image.Names = append(image.Names, record.Name)
 		image.Pulled = image.Pulled || record.Labels[labelPulled] != ""
 		image.Copy = image.Copy || record.Labels[labelCopy] != ""
+		if at, err := time.Parse(time.RFC3339Nano, record.Labels[labelPushedAt]); err == nil && time.Since(at).Abs() < newPushTime {
+			image.JustPushed = true
+		}
 		// Ignore a value that is not a time, because no agent has written it.
 		if since, err := time.Parse(time.RFC3339Nano, record.Labels[labelUnusedSince]); err == nil && since.After(image.UnusedSince) {
 			image.UnusedSince = since
@@ -264,7 +276,10 @@ func (r *Runtime) NoteCopy(ctx context.Context, image StoredImage, keep bool) er
 	if keep {
 		value = "true"
 	}
-	return r.label(ctx, image, labelCopy, value)
+	if err := r.label(ctx, image, labelCopy, value); err != nil || !image.JustPushed {
+		return err
+	}
+	return r.label(ctx, image, labelPushedAt, "")
 }
 
 // label sets a label of all names of an image. An empty value removes the label.

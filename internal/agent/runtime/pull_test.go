@@ -99,7 +99,7 @@ func TestPullResumesAfterRegistryStoppedSending(t *testing.T) {
 	}
 	// Do not use Pull: for a moment after a failed pull, it returns the same error again, because
 	// tasks that need the same image share their pulls.
-	if _, err := b.pullMissing(t.Context(), named, func(string) {}); err != nil {
+	if _, err := b.pullMissing(t.Context(), named, "", func(string) {}); err != nil {
 		t.Fatal(err)
 	}
 	if len(ranges) < 2 || !strings.HasPrefix(ranges[1], "bytes=") || ranges[1] == "bytes=0-" {

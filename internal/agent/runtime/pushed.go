@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -173,8 +174,8 @@ func (u *Upload) Write(b []byte) (int, error) {
 }
 
 // Commit completes the blob. If the data has another digest than expected, Commit deletes the upload and
-// returns the digest that the data has. But if the node has the blob already, this does not matter: another
-// client may have completed the same upload.
+// returns the digest that the data has. It does so even if the node has the blob already, because the
+// managers let whoever has uploaded a blob read it.
 func (u *Upload) Commit(ctx context.Context, expected digest.Digest) (wrong digest.Digest, err error) {
 	u.mu.Lock()
 	u.committing = true // on a busy disk, this takes long
@@ -184,23 +185,21 @@ func (u *Upload) Commit(ctx context.Context, expected digest.Digest) (wrong dige
 	if err != nil {
 		return "", err
 	}
-	if actual := u.writer.Digest(); actual != "" && actual != expected && actual.Algorithm() == expected.Algorithm() {
+	actual := cmp.Or(u.writer.Digest(), digest.FromBytes(nil))
+	if actual != expected && actual.Algorithm() == expected.Algorithm() {
 		_ = u.writer.Close()
-		if err := u.of.deleteUpload(ctx, u.id); err != nil {
-			return actual, err
-		}
-		if found, err := u.of.HoldBlobs(ctx, []string{expected.String()}); err != nil || len(found) > 0 {
-			return "", err
-		}
-		return actual, nil
+		return actual, u.of.deleteUpload(ctx, u.id)
 	}
 	if ctx, err = u.of.pushContext(ctx); err != nil {
 		return "", err
 	}
-	if err = u.writer.Commit(ctx, status.Offset, expected); errdefs.IsAlreadyExists(err) {
-		err = nil
+	if err = u.writer.Commit(ctx, status.Offset, expected); !errdefs.IsAlreadyExists(err) {
+		return "", err
 	}
-	return "", err
+	if actual != expected { // containerd does not check the data of a blob that it has already
+		return actual, nil
+	}
+	return "", nil
 }
 
 // Close releases the upload. Its data stays.
@@ -407,13 +406,27 @@ func (r *Runtime) StoreManifest(ctx context.Context, p *warrenv1.StoreManifestPu
 		if err := walk.add(leased, target); err != nil || len(result.GetMissing()) > 0 || !p.GetImage() {
 			return err
 		}
-		record := images.Image{Name: p.GetRepository() + "@" + p.GetDigest(), Target: target, Labels: map[string]string{labelPulled: "true"}}
-		if _, err := r.client.ImageService().Create(ctx, record); err != nil && !errdefs.IsAlreadyExists(err) {
+		if err := r.storePushed(ctx, p.GetRepository()+"@"+p.GetDigest(), target); err != nil {
 			return err
 		}
 		return r.releaseBlobs(ctx, result.GetBlobs())
 	})
 	return result, err
+}
+
+// storePushed gives a pushed image its name, and protects it until the managers decide about its copies.
+func (r *Runtime) storePushed(ctx context.Context, name string, target imagespec.Descriptor) error {
+	r.images.noteRequest(name) // a removal that was decided before must not delete the name
+	if err := r.images.settled(ctx, name); err != nil {
+		return err
+	}
+	labels := map[string]string{labelPulled: "true", labelPushedAt: time.Now().UTC().Format(time.RFC3339Nano)}
+	record := images.Image{Name: name, Target: target, Labels: labels}
+	_, err := r.client.ImageService().Create(ctx, record)
+	if errdefs.IsAlreadyExists(err) {
+		_, err = r.client.ImageService().Update(ctx, record, "labels."+labelPushedAt)
+	}
+	return err
 }
 
 // releaseBlobs removes blobs from the leases of pushes, because they belong to an image now.

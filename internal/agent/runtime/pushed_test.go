@@ -93,6 +93,17 @@ func TestPushedImageRunsAfterInterruptedUploads(t *testing.T) {
 	if pulled, err := b.Pull(t.Context(), "pushed:1@"+sum.String(), nil); err != nil || pulled.Digest != sum.String() {
 		t.Errorf("got %v, %v", pulled, err)
 	}
+	b.confirming.Wait()
+	stored, _ := b.stored(sum.String())
+	if !stored.JustPushed || len(stored.Names) != 1 {
+		t.Errorf("got %+v, want a protected image without a tag", stored)
+	}
+	if err := b.NoteCopy(t.Context(), stored, true); err != nil {
+		t.Fatal(err)
+	}
+	if stored, _ := b.stored(sum.String()); stored.JustPushed || !stored.Copy {
+		t.Errorf("got %+v after the managers have decided", stored)
+	}
 }
 
 // The layers of an image count already as those of the image, also while another push uses them.
@@ -132,8 +143,8 @@ func TestUploadWithWrongDigestIsDeleted(t *testing.T) {
 	}
 }
 
-// Two clients complete the same upload: the first one has sent all data, and the second one has seen this.
-func TestUploadCompletedTwice(t *testing.T) {
+// A client that only knows the digest of a blob must not seem to have uploaded it.
+func TestUploadOfExistingBlobNeedsItsData(t *testing.T) {
 	b := newBench(t)
 	content := []byte(rand.Text())
 	b.upload(content)
@@ -141,10 +152,11 @@ func TestUploadCompletedTwice(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer u.Close()
-	if wrong, err := u.Commit(t.Context(), digest.FromBytes(content)); wrong != "" || err != nil {
+	if wrong, err := u.Commit(t.Context(), digest.FromBytes(content)); wrong != digest.FromBytes(nil) || err != nil {
 		t.Errorf("got %v, %v", wrong, err)
 	}
+	_ = u.Close()
+	b.upload(content)
 }
 
 // The connection of the first client may be lost without a notice.

@@ -158,6 +158,6 @@ func (b *bench) pullAgain(ctx context.Context, image string) error {
 	if err != nil {
 		return err
 	}
-	_, err = b.pullMissing(ctx, named, func(string) {})
+	_, err = b.pullMissing(ctx, named, "", func(string) {})
 	return err
 }

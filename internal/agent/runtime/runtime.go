@@ -98,6 +98,10 @@ type Runtime struct {
 	held    *heldImages
 	uploads uploads
 	copies  runningCopies
+	// confirming has the goroutines of confirmTag. Close ends their context `open` with `end`.
+	confirming sync.WaitGroup
+	open       context.Context
+	end        context.CancelFunc
 	// registries downloads images, and pulls lets tasks share a download.
 	registries *pull.Client
 	pulls      pull.Group[images.Image]
@@ -172,6 +176,7 @@ func Open(ctx context.Context, o Options) (*Runtime, error) {
 		r.logger.Warn("cannot unmount an image that the previous agent process left mounted", "error", err)
 	}
 	r.registries.Share = o.Share
+	r.open, r.end = context.WithCancel(context.WithoutCancel(ctx))
 	r.collector = startCollector(context.WithoutCancel(ctx), r.collectGarbage)
 	r.collector.poke() // the last run of the agent may have left garbage
 	return r, nil
@@ -230,6 +235,8 @@ func trimUnix(address string) string {
 // Close stops reading the containers' output, which then waits in the pipes, and disconnects.
 // Containers continue to run.
 func (r *Runtime) Close() error {
+	r.end()
+	r.confirming.Wait()
 	r.collector.stop()
 	r.mu.Lock()
 	outputs := r.containers

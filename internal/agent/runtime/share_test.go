@@ -271,6 +271,7 @@ func TestCopyServesTaskWithoutRegistry(t *testing.T) {
 	if err := node.Copy(t.Context(), image, false); err != nil {
 		t.Fatal(err)
 	}
+	node.confirming.Wait()
 	stored, here := node.stored(digest)
 	if !here || !stored.Pulled || len(stored.Names) != 2 {
 		t.Fatalf("got %+v", stored)

@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/containerd/containerd/v2/core/images"
@@ -11,9 +12,13 @@ import (
 )
 
 // Images that tasks request by digest are stored with the name REPOSITORY@DIGEST. In addition, the
-// node remembers what their tags mean: it stores the newest image of a tag also with the name
+// node remembers what their tags mean: it stores the image of a tag also with the name
 // REPOSITORY:TAG. So the node can start a task that names only the tag, even if no registry
 // answers.
+//
+// Only the registry says what a tag means. Any user can write any digest behind any tag, and would
+// otherwise choose the image of other users' tasks. The tags of pushed images are not stored at all:
+// the managers resolve them, because only they know which stack may use an image.
 
 // tagTime limits how long a registry may take to report the digest of a tag, if the node has an
 // image with this tag.
@@ -33,65 +38,83 @@ func tagOf(image string) string {
 	return reference.TrimNamed(named).String() + ":" + tagged.Tag()
 }
 
-// noteTag stores an image also with the name `tag`, unless this name belongs to a newer image. The
-// image can be used without this name, so noteTag only logs an error.
-func (r *Runtime) noteTag(ctx context.Context, tag string, image images.Image) {
-	digest := image.Target.Digest.String()
-	if tag == "" || r.images.hasTag(digest, tag) {
-		return
-	}
-	if err := r.do(ctx, func(ctx context.Context) error { return r.storeTag(ctx, tag, image) }); err != nil {
-		r.logger.Warn("cannot store the tag of an image", "image", tag, "digest", digest, "error", err)
-		return
-	}
-	r.images.addTag(digest, tag)
+// isUnconfirmed reports whether a name is a tag that an agent has stored without an answer of the
+// registry. Older versions did this.
+func isUnconfirmed(image images.Image) bool {
+	return !strings.Contains(image.Name, "@") && image.Labels[labelPulled] != "" && image.Labels[labelConfirmed] == ""
 }
 
-func (r *Runtime) storeTag(ctx context.Context, tag string, image images.Image) error {
-	store := r.client.ImageService()
-	_, err := store.Create(ctx, images.Image{Name: tag, Target: image.Target, Labels: pulledLabels(image)})
-	if !errdefs.IsAlreadyExists(err) {
-		return err
-	}
-	before, err := store.Get(ctx, tag)
-	if err != nil || before.Target.Digest == image.Target.Digest || before.Labels[labelPulled] == "" {
-		return err // do not change a name that a user has given to an image on this node
-	}
-	// Existing tasks may need the earlier image again, so it keeps a name.
+// confirmTag stores an image that was pulled by its digest also with the name `tag`, if the registry
+// has this image under the tag. Tasks do not wait for the answer. The tag may be empty.
+func (r *Runtime) confirmTag(tag string, image images.Image) {
 	named, err := reference.ParseNormalizedNamed(tag)
+	if err != nil {
+		return
+	}
+	r.confirming.Go(func() {
+		if found, err := r.lookUpTag(r.open, named); err == nil && found == image.Target.Digest {
+			r.noteTag(r.open, tag, image.Name)
+		}
+	})
+}
+
+// noteTag stores the image with the name `pinned` also with the name `tag`, after the registry has
+// confirmed this. The image can be used without the tag, so noteTag only logs an error.
+func (r *Runtime) noteTag(ctx context.Context, tag, pinned string) {
+	err := r.do(ctx, func(ctx context.Context) error { return r.storeTag(ctx, tag, pinned) })
+	if err != nil && !errdefs.IsNotFound(err) && ctx.Err() == nil {
+		r.logger.Warn("cannot store the tag of an image", "tag", tag, "image", pinned, "error", err)
+	}
+}
+
+func (r *Runtime) storeTag(ctx context.Context, tag, pinned string) error {
+	store := r.client.ImageService()
+	image, err := store.Get(ctx, pinned)
 	if err != nil {
 		return err
 	}
-	pinned := reference.TrimNamed(named).String() + "@" + before.Target.Digest.String()
-	_, err = store.Create(ctx, images.Image{Name: pinned, Target: before.Target, Labels: pulledLabels(before)})
-	if errdefs.IsAlreadyExists(err) {
-		before, err = store.Get(ctx, pinned)
-	}
-	if err != nil || !image.CreatedAt.After(before.CreatedAt) {
+	tagged := images.Image{Name: tag, Target: image.Target, Labels: map[string]string{labelPulled: "true", labelConfirmed: "true"}}
+	if _, err = store.Create(ctx, tagged); !errdefs.IsAlreadyExists(err) {
 		return err
 	}
-	_, err = store.Update(ctx, images.Image{Name: tag, Target: image.Target}, "target")
+	before, err := store.Get(ctx, tag)
+	if err != nil || before.Labels[labelPulled] == "" {
+		return err // do not change a name that a user has given to an image on this node
+	}
+	// Existing tasks may need the earlier image again, so it keeps a name.
+	repository, _, _ := strings.Cut(pinned, "@")
+	earlier := images.Image{Name: repository + "@" + before.Target.Digest.String(), Target: before.Target, Labels: before.Labels}
+	if _, err := store.Create(ctx, earlier); err != nil && !errdefs.IsAlreadyExists(err) {
+		return err
+	}
+	_, err = store.Update(ctx, tagged)
 	return err
 }
 
-// moved returns the name and digest of the registry's image for a tag, if it differs from the
-// node's image. It returns an empty string if the node must use its own image, because the registry
-// has the same image, does not answer, or refuses access.
-func (r *Runtime) moved(ctx context.Context, tag reference.Named, has digest.Digest) string {
+// lookUpTag asks the registry for the digest of a tag.
+func (r *Runtime) lookUpTag(ctx context.Context, tag reference.Named) (digest.Digest, error) {
 	ctx, cancel := context.WithTimeout(r.context(ctx), tagTime)
 	defer cancel()
 	ctx, transfer := r.registries.Begin(ctx, r.client.ContentStore(), nil, func(string) {})
 	defer transfer.End()
-	_, found, err := transfer.Resolver(ctx).Resolve(ctx, tag.String())
+	_, found, err := transfer.Registry(ctx).Resolve(ctx, tag.String())
 	for accessRefused(err) && transfer.NextLogin(ctx, reference.Domain(tag)) {
-		_, found, err = transfer.Resolver(ctx).Resolve(ctx, tag.String())
+		_, found, err = transfer.Registry(ctx).Resolve(ctx, tag.String())
 	}
+	return found.Digest, err
+}
+
+// moved returns the name REPOSITORY@DIGEST of the registry's image for a tag, if it differs from the
+// node's image. It returns an empty string if the node must use its own image, because the registry
+// has the same image, does not answer, or refuses access.
+func (r *Runtime) moved(ctx context.Context, tag reference.Named, has digest.Digest) string {
+	found, err := r.lookUpTag(ctx, tag)
 	if err != nil {
 		r.logger.Info("the registry does not report what a tag means; using the node's own image", "image", tag.String(), "digest", has, "error", withoutQueryError{err})
 		return ""
 	}
-	if found.Digest == has {
+	if found == has {
 		return ""
 	}
-	return tag.String() + "@" + found.Digest.String()
+	return tag.Name() + "@" + found.String()
 }

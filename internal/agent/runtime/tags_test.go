@@ -43,6 +43,7 @@ func TestPullTagIfRegistryIsAway(t *testing.T) {
 		if got, err := b.Pull(t.Context(), name, nil); err != nil || got.Digest != want {
 			t.Fatalf("pull %s: got %s and %v, want %s", name, got.Digest, err, want)
 		}
+		b.confirming.Wait()
 	}
 	first := l.pushVersion(t, "tagged:1", "first")
 	pull(image+"@"+first, first) // tasks request images like this if warrenctl has resolved the tag
@@ -71,6 +72,49 @@ func TestPullTagIfRegistryIsAway(t *testing.T) {
 	}
 	if got, err := b.Pull(t.Context(), image, nil); err == nil {
 		t.Errorf("after its removal, the node found %v", got)
+	}
+}
+
+// A user writes the digest of the own image behind the tag of somebody else's image.
+func TestTagsComeOnlyFromRegistry(t *testing.T) {
+	l := startLab(t)
+	b := openBench(t, testOptions(t, l))
+	registry := httptest.NewServer(shared.web.Config.Handler)
+	defer registry.Close()
+	repository := strings.TrimPrefix(registry.URL, "http://") + "/bank"
+	genuine := l.pushVersion(t, "bank:1", "genuine")
+	l.pushVersion(t, "bank:2", "not pulled")
+	first, second, third := l.pushVersion(t, "bank:a", "a"), l.pushVersion(t, "bank:b", "b"), l.pushVersion(t, "bank:c", "c")
+	for _, name := range []string{":1@" + genuine, ":1@" + first, ":2@" + second, ":3@" + genuine} {
+		if _, err := b.Pull(t.Context(), repository+name, nil); err != nil {
+			t.Fatal(err)
+		}
+		b.confirming.Wait()
+	}
+	if err := b.Copy(t.Context(), repository+":4@"+third, false); err != nil {
+		t.Fatal(err)
+	}
+	b.confirming.Wait()
+	// An older agent has stored two tags without asking the registry, which has only the second one.
+	l.pushVersion(t, "bank:6", "genuine")
+	record, err := b.client.ImageService().Get(b.context(t.Context()), repository+"@"+first)
+	for _, tag := range []string{":5", ":6"} {
+		if record.Name = repository + tag; err == nil {
+			_, err = b.client.ImageService().Create(b.context(t.Context()), record)
+		}
+	}
+	if err == nil {
+		_, err = b.Pull(t.Context(), repository+":6", nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	registry.Close()
+	for tag, want := range map[string]string{":1": genuine, ":2": "", ":3": "", ":4": "", ":5": "", ":6": genuine} {
+		if got, err := b.Pull(t.Context(), repository+tag, nil); got.Digest != want {
+			t.Errorf("tag %s: got %q and %v, want %q", tag, got.Digest, err, want)
+		}
 	}
 }
 

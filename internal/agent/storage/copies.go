@@ -70,6 +70,13 @@ func (c *Copies) Keep(images *warrenv1.KeepImages) {
 	}
 }
 
+// Keeps reports whether the managers want to keep an image on this node.
+func (c *Copies) Keeps(digest string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.ContainsFunc(c.keep.GetImages(), func(image *warrenv1.KeepImage) bool { return digestOf(image) == digest })
+}
+
 // Run gets missing images until ctx ends.
 func (c *Copies) Run(ctx context.Context) {
 	var retry <-chan time.Time

@@ -44,6 +44,9 @@ type Options struct {
 	Engine Engine
 	// Tasks returns the current state of the node's tasks.
 	Tasks func() []supervisor.TaskInfo
+	// Kept, which may be nil, reports whether the managers want the node to keep an image. The mark of
+	// such an image can be late, while the node gets another copy.
+	Kept func(digest string) bool
 	// Retention is how long an unused image is kept; 0 means forever.
 	Retention time.Duration
 	// DataDir is the agent's folder. OutputDir and VolumeDir are the folders of the tasks' output
@@ -197,6 +200,7 @@ func (k *Keeper) images(ctx context.Context, measured bool) ([]image, error) {
 	}
 	images := make([]image, 0, len(list))
 	for _, i := range list {
+		i.Copy = i.Copy || i.JustPushed || k.Kept != nil && k.Kept(i.Digest)
 		images = append(images, image{StoredImage: i, used: contains(used, i), kept: contains(kept, i)})
 	}
 	return images, nil

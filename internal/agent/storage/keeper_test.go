@@ -136,6 +136,23 @@ func (e *engine) left() (all []string) {
 	return all
 }
 
+// The node may have the only copy of an image that has no mark as a copy yet.
+func TestImageKeeperSparesImagesBeforeTheirMark(t *testing.T) {
+	t.Parallel()
+	k, e := newKeeper(t)
+	copies := NewCopies(nil, nil, nil)
+	copies.Keep(&warrenv1.KeepImages{Images: []*warrenv1.KeepImage{{Image: "web@sha256:old"}}})
+	k.Kept, e.images[0].JustPushed, e.free = copies.Keeps, true, 0
+	for _, after := range []time.Duration{0, 2 * time.Hour} {
+		if err := k.clean(t.Context(), now.Add(after)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := k.Prune(t.Context(), false); err != nil || len(e.images) != 3 {
+		t.Errorf("got images %v, %v", e.left(), err)
+	}
+}
+
 func TestImageKeeperRemovesUnusedImages(t *testing.T) {
 	t.Parallel()
 	k, e := newKeeper(t)

@@ -78,6 +78,7 @@ func setImage(spec *warrenv1.ServiceSpec, image registryclient.Image) {
 // resolve returns the image with the current digest of its tag. If the digest is not known, it
 // prints a note unless quiet is set, and returns the image unchanged.
 func (f *imageFlags) resolve(ctx context.Context, s *Session, image string, quiet bool) (with registryclient.Image, known bool) {
+	s.chooseImages(image)
 	if built, ok := f.built[image]; ok {
 		return built, built.Digest != ""
 	}

@@ -2,6 +2,8 @@ package command
 
 import (
 	"cmp"
+	"slices"
+	"strings"
 
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
@@ -19,5 +21,15 @@ func (s *Session) pinImage(spec *warrenv1.ServiceSpec, written *string) {
 		pinned := specs.UpdateObstacles(&warrenv1.Service{Spec: spec})[0]
 		problem, remedy := reason.UpdateObstacle(pinned, cmp.Or(spec.GetName(), "SERVICE"))
 		s.warn([]string{"no automatic updates: " + problem + "; " + remedy})
+	}
+}
+
+// chooseImages records which of the images have a digest as the user has written them. The managers
+// cannot tell such a digest from one that warrenctl has added to a tag.
+func (s *Session) chooseImages(written ...string) {
+	for _, image := range written {
+		if strings.Contains(image, "@") && !slices.Contains(s.chosenImages, image) {
+			s.chosenImages = append(s.chosenImages, image)
+		}
 	}
 }

@@ -21,7 +21,7 @@ type Image struct {
 	Ls       ImageLs       `cmd:"" aliases:"list" help:"List pushed images."`
 	Inspect  ImageInspect  `cmd:"" aliases:"get" help:"Show pushed images as JSON."`
 	Describe ImageDescribe `cmd:"" help:"Show details of pushed images."`
-	Rm       ImageRm       `cmd:"" aliases:"remove,delete" help:"Remove pushed images that no service uses."`
+	Rm       ImageRm       `cmd:"" aliases:"remove,delete" help:"Remove pushed images that no service or schedule uses."`
 	Outdated ImageOutdated `cmd:"" help:"List services for which there is a newer image."`
 	Token    ImageToken    `cmd:"" manager:"none" help:"Print a password with which docker login and other programs can push images."`
 }
@@ -61,8 +61,10 @@ var images = completed("image", &kind[*warrenv1.ImageEntry]{
 			}
 			return false
 		},
-		"user":   func(e *warrenv1.ImageEntry, v string) bool { return e.GetImage().GetPushedBy() == v },
-		"unused": func(e *warrenv1.ImageEntry, v string) bool { return (len(e.GetServices()) == 0) == (v == "true") },
+		"user": func(e *warrenv1.ImageEntry, v string) bool { return e.GetImage().GetPushedBy() == v },
+		"unused": func(e *warrenv1.ImageEntry, v string) bool {
+			return (len(e.GetServices())+len(e.GetSchedules()) == 0) == (v == "true")
+		},
 	},
 	table: view.Images,
 	page: func(_ context.Context, s *Session, e *warrenv1.ImageEntry) string {
@@ -72,10 +74,11 @@ var images = completed("image", &kind[*warrenv1.ImageEntry]{
 	fields: func(e *warrenv1.ImageEntry) any {
 		return struct {
 			*warrenv1.Image
-			Name     string
-			Services []string
-			Nodes    []string
-		}{e.GetImage(), view.ImageName(e.GetImage()), e.GetServices(), e.GetNodes()}
+			Name      string
+			Services  []string
+			Schedules []string
+			Nodes     []string
+		}{e.GetImage(), view.ImageName(e.GetImage()), e.GetServices(), e.GetSchedules(), e.GetNodes()}
 	},
 })
 
@@ -110,7 +113,7 @@ func (c *ImageDescribe) Run(ctx context.Context, s *Session) error {
 // ImageRm is the command `image rm`.
 type ImageRm struct {
 	Planned
-	Force  bool     `help:"Also remove images that services use. Their tasks continue to run, but new ones need a registry that has the image."`
+	Force  bool     `help:"Also remove images that services or schedules use. Their tasks continue to run, but new ones need a registry that has the image."`
 	Images []string `arg:"" name:"image" complete:"image" help:"Name, such as shop:4."`
 }
 

@@ -247,7 +247,9 @@ func (s *Session) changeSchedule(ctx context.Context, name string, change func(*
 		if err := s.checkDockerSocket(ctx, spec.GetJob()); err != nil {
 			return err
 		}
-		res, err := s.Schedules.UpdateSchedule(ctx, &warrenv1.UpdateScheduleRequest{Spec: spec, Version: was.GetMeta().GetVersion()})
+		res, err := s.Schedules.UpdateSchedule(ctx, &warrenv1.UpdateScheduleRequest{
+			Spec: spec, Version: was.GetMeta().GetVersion(), ChosenImages: s.chosenImages,
+		})
 		if err != nil {
 			return err
 		}

@@ -65,7 +65,7 @@ func (c *ScheduleCreate) Run(ctx context.Context, s *Session, parsed *kong.Conte
 		return err
 	}
 	spec.Action, spec.Labels = &warrenv1.ScheduleSpec_Job{Job: job}, job.GetLabels()
-	res, err := s.Schedules.CreateSchedule(ctx, &warrenv1.CreateScheduleRequest{Spec: spec, DryRun: c.DryRun})
+	res, err := s.Schedules.CreateSchedule(ctx, &warrenv1.CreateScheduleRequest{Spec: spec, DryRun: c.DryRun, ChosenImages: s.chosenImages})
 	if err != nil {
 		return err
 	}

@@ -78,7 +78,7 @@ func (c *ServiceUpdate) Run(ctx context.Context, s *Session, parsed *kong.Contex
 		}
 		same := proto.Equal(spec, was.GetSpec())
 		if written = was; !same || c.overrides() != nil {
-			res, err := s.Services.UpdateService(ctx, c.request(was, spec))
+			res, err := s.Services.UpdateService(ctx, c.request(s, was, spec))
 			if err != nil {
 				return err
 			}
@@ -128,12 +128,14 @@ func (c *ServiceUpdate) changed(ctx context.Context, s *Session, was *warrenv1.S
 	return spec, nil
 }
 
-func (c *ServiceUpdate) request(was *warrenv1.Service, spec *warrenv1.ServiceSpec) *warrenv1.UpdateServiceRequest {
+func (c *ServiceUpdate) request(s *Session, was *warrenv1.Service, spec *warrenv1.ServiceSpec) *warrenv1.UpdateServiceRequest {
 	version := was.GetMeta().GetVersion()
 	if c.AtVersion != nil {
 		version = *c.AtVersion
 	}
-	return &warrenv1.UpdateServiceRequest{Ref: was.GetMeta().GetId(), Spec: spec, Version: version, Overrides: c.overrides()}
+	return &warrenv1.UpdateServiceRequest{
+		Ref: was.GetMeta().GetId(), Spec: spec, Version: version, Overrides: c.overrides(), ChosenImages: s.chosenImages,
+	}
 }
 
 // plan prints what the update would do.
@@ -147,7 +149,7 @@ func (c *ServiceUpdate) plan(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	req := c.request(was, spec)
+	req := c.request(s, was, spec)
 	req.DryRun = true
 	res, err := s.Services.UpdateService(ctx, req)
 	if err != nil {

@@ -102,7 +102,7 @@ func (s *Session) createService(ctx context.Context, spec *warrenv1.ServiceSpec)
 		if !named {
 			spec.Name = specflags.NameFor(spec.GetTask().GetContainer().GetImage(), n)
 		}
-		res, err := s.Services.CreateService(ctx, &warrenv1.CreateServiceRequest{Spec: spec})
+		res, err := s.Services.CreateService(ctx, &warrenv1.CreateServiceRequest{Spec: spec, ChosenImages: s.chosenImages})
 		if !named && connect.CodeOf(err) == connect.CodeAlreadyExists && n < namesTried {
 			continue
 		}

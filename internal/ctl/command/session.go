@@ -24,6 +24,8 @@ type Session struct {
 	*output.Streams
 	Connection Connection
 	keeper     *contexts.Keeper // nil if no context is used
+	// chosenImages are the images whose digests the user has written: see chooseImages.
+	chosenImages []string
 
 	changesManagers bool                              // the command may add or remove managers
 	plan            func([]*warrenv1.Event, []string) // set for a dry run

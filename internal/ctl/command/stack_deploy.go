@@ -152,6 +152,7 @@ func (c *StackDeploy) send(ctx context.Context, s *Session, stack *compose.Stack
 	templates := stackTemplates(stack.Spec)
 	images := stackImages(templates)
 	for _, t := range templates {
+		s.chooseImages(specs.Images(t.spec.GetTask())...)
 		if err := s.checkDockerSocket(ctx, t.spec); err != nil {
 			return nil, nil, err
 		}
@@ -163,6 +164,7 @@ func (c *StackDeploy) send(ctx context.Context, s *Session, stack *compose.Stack
 		c.pin(ctx, s, templates, images, was)
 		res, err = deployStack(ctx, s.Stacks, &warrenv1.DeployStackRequest{
 			Name: c.Stack, Spec: stack.Spec, Prune: c.Prune, DryRun: c.DryRun, AllowWaiting: c.AllowWaiting, Overrides: c.overrides(),
+			ChosenImages: s.chosenImages,
 		}, stack.SecretValues, s.uploading(c.Quiet))
 		return err
 	})

@@ -5,12 +5,14 @@ import (
 	"maps"
 	"slices"
 
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/ctl/failure"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/specflags"
 	"github.com/cuemby/warren/internal/ctl/view"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -21,6 +23,7 @@ type StackQuota struct {
 	CPUs             *specflags.CPUs   `name:"cpus" help:"Number of CPUs; 0 means any number." placeholder:"N"`
 	Memory           *specflags.Memory `help:"Amount of memory, such as 8g; 0 means any amount." placeholder:"BYTES"`
 	Tasks            *uint32           `help:"Number of tasks; 0 means any number." placeholder:"N"`
+	ImageSpace       *specflags.Memory `help:"Total size of the images that users of the stack push, such as 20g; 0 means a quarter of the cluster's --image-space." placeholder:"BYTES"`
 	Rm               bool              `help:"Remove the quota."`
 	Stack            string            `arg:"" optional:"" complete:"stack" help:"Name of the stack, which need not exist yet."`
 }
@@ -33,7 +36,7 @@ func (StackQuota) Help() string {
 
 // Run runs the command.
 func (c *StackQuota) Run(ctx context.Context, s *Session) error {
-	changes := c.CPUs != nil || c.Memory != nil || c.Tasks != nil
+	changes := c.CPUs != nil || c.Memory != nil || c.Tasks != nil || c.ImageSpace != nil
 	if c.Rm && changes {
 		return failure.Usagef("--rm removes the whole quota: leave out the other flags")
 	}
@@ -74,6 +77,9 @@ func (c *StackQuota) apply(spec *warrenv1.ClusterSpec) {
 	if c.Tasks != nil {
 		quota.Tasks = *c.Tasks
 	}
+	if c.ImageSpace != nil {
+		quota.ImageSpaceBytes = uint64(*c.ImageSpace)
+	}
 	if spec.StackQuotas == nil {
 		spec.StackQuotas = map[string]*warrenv1.StackQuota{}
 	}
@@ -92,16 +98,31 @@ func (c *StackQuota) list(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	quotas := res.GetCluster().GetSpec().GetStackQuotas()
+	pushed, err := s.Images.ListImages(ctx, &warrenv1.ListImagesRequest{PageSize: 1})
+	if err != nil && connect.CodeOf(err) != connect.CodeUnimplemented {
+		return err
+	}
+	cluster := res.GetCluster().GetSpec()
+	imageBytes := map[string]uint64{} // of the stacks to list: each one has a limit for its images
+	for name := range cluster.GetStackQuotas() {
+		imageBytes[name] = 0
+	}
+	for _, space := range pushed.GetStacks() {
+		imageBytes[space.GetStack()] = space.GetUsedBytes()
+	}
 	var entries []*warrenv1.StackEntry
-	for _, name := range slices.Sorted(maps.Keys(quotas)) {
+	for _, name := range slices.Sorted(maps.Keys(imageBytes)) {
 		if c.Stack != "" && c.Stack != name {
 			continue
 		}
-		entry := &warrenv1.StackEntry{Stack: &warrenv1.Stack{Meta: &warrenv1.Meta{Id: name}}, Quota: quotas[name]}
+		entry := &warrenv1.StackEntry{Stack: &warrenv1.Stack{Meta: &warrenv1.Meta{Id: name}}, Quota: cluster.GetStackQuotas()[name]}
 		if at := slices.IndexFunc(existing, func(e *warrenv1.StackEntry) bool { return e.GetStack().GetMeta().GetId() == name }); at >= 0 {
 			entry = existing[at]
 		}
+		proto.Merge(entry, &warrenv1.StackEntry{
+			Quota: &warrenv1.StackQuota{ImageSpaceBytes: specs.StackImageSpace(cluster, name)},
+			Used:  &warrenv1.StackQuota{ImageSpaceBytes: imageBytes[name]},
+		})
 		entries = append(entries, entry)
 	}
 	return c.List(s.Out, view.StackQuotas(entries))

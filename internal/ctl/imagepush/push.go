@@ -244,14 +244,12 @@ func (p *push) study(ctx context.Context, reference string, id v1.Hash, layers m
 	return &same{manifest: found, layers: parsed.Layers, platforms: []v1.Platform{*config.Platform()}}, nil
 }
 
-// reuse gives the tag to an image that the repository already has.
+// reuse gives the tag to an image that the repository already has. It also sends an unchanged manifest,
+// because the cluster records the rights of the user who has pushed it.
 func (p *push) reuse(ctx context.Context, s *same, result *Result) error {
 	result.Digest, result.Unchanged, result.Platforms = s.Digest, s.tagged, platformNames(s.platforms)
 	for _, layer := range s.layers {
 		result.Size += layer.Size
-	}
-	if s.tagged {
-		return nil
 	}
 	return p.put(ctx, p.tag, s.Descriptor, s.content)
 }
@@ -323,10 +321,8 @@ func (p *push) send(ctx context.Context, image *localimage.Image, result *Result
 		p.layers[diffID] = known{layer, p.name}
 	}
 	result.Digest, result.Platforms = image.Digest(), platformNames(image.Platforms)
-	if result.Unchanged = p.tagged != nil && p.tagged.Digest == result.Digest && len(missing) == 0; result.Unchanged {
-		return nil
-	}
-	for i, m := range image.Manifests {
+	result.Unchanged = p.tagged != nil && p.tagged.Digest == result.Digest && len(missing) == 0
+	for i, m := range image.Manifests { // also if nothing has changed: see reuse
 		reference := m.Digest.String()
 		if i == len(image.Manifests)-1 {
 			reference = p.tag

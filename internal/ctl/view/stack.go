@@ -96,6 +96,7 @@ func failureOf(d *warrenv1.StackDeploy) string {
 func StackQuotas(entries []*warrenv1.StackEntry) *output.Table {
 	t := &output.Table{Columns: []output.Column{
 		{Title: "STACK", Key: "Stack"}, {Title: "CPUS", Key: "CPUs"}, {Title: "MEMORY", Key: "Memory"}, {Title: "TASKS", Key: "Tasks"},
+		{Title: "IMAGE SPACE", Key: "ImageSpace"},
 	}}
 	of := func(used, quota int64, text func(int64) string) output.Cell {
 		if quota == 0 {
@@ -110,6 +111,7 @@ func StackQuotas(entries []*warrenv1.StackEntry) *output.Table {
 			Cells: []output.Cell{
 				cell(name), of(used.GetNanoCpus(), quota.GetNanoCpus(), CPUs), of(used.GetMemoryBytes(), quota.GetMemoryBytes(), Memory),
 				of(int64(used.GetTasks()), int64(quota.GetTasks()), func(n int64) string { return strconv.FormatInt(n, 10) }),
+				of(int64(used.GetImageSpaceBytes()), int64(quota.GetImageSpaceBytes()), Memory),
 			},
 		})
 	}

@@ -66,8 +66,14 @@ func Create(s state.Snapshot, t *state.Transaction, id string, spec *warrenv1.Se
 		return nil, err
 	}
 	service := NewService(id, admitted, by, trace)
+	revision := NewRevision(s, service, Image{Platforms: spec.GetPlacement().GetImagePlatforms(), RightsOf: rightsOf})
+	if spec.GetLabels()[specs.ScheduleLabel] != "" { // requests.CheckRights checks the services of users
+		if err := checkScheduledImages(s, ProgramOf(service, revision)); err != nil {
+			return nil, err
+		}
+	}
 	t.Create(service)
-	t.Create(NewRevision(s, service, Image{Platforms: spec.GetPlacement().GetImagePlatforms(), RightsOf: rightsOf}))
+	t.Create(revision)
 	return service, nil
 }
 

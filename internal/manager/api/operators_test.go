@@ -230,7 +230,7 @@ func TestOperatorsCannotReplaceImageWithReservedHostAccess(t *testing.T) {
 		}
 		return remote.Write(ref, randomImage(t, 10), remote.WithTransport(client.Transport))
 	}
-	if err := push(olga, "exporter:1"); err != nil {
+	if err := push(r.overTLS(r.user(adminRole, "ada")), "exporter:1"); err != nil {
 		t.Fatal(err)
 	}
 	root := rpc.NewClient(r.locally(nil), "http://manager")

@@ -82,6 +82,20 @@ func TestNewerImageInstalled(t *testing.T) {
 	}
 }
 
+// The service got its access to the nodes after the newer image was found.
+func TestImageOfUserWithFewerRightsNotInstalled(t *testing.T) {
+	service := outdated("web", func(s *warrenv1.Service) {
+		s.Spec.Task.Container.Privileged, s.ImageUpdates.Newer = true, s.GetImageUpdates().GetNewer()[:1]
+	})
+	pushed := &warrenv1.Image{Meta: &warrenv1.Meta{Id: "docker.io/library/app:1.27.4"}, Digest: digestB[1:], PushedAs: warrenv1.Role_ROLE_OPERATOR}
+	store := statetest.New(t, statetest.Cluster(func(c *warrenv1.Cluster) { c.Spec.ReserveHostAccess = true }),
+		service, statetest.Revision(service), pushed)
+	run(t, store, "web", now)
+	if o := store.Snapshot().Service("web").GetImageUpdates().GetInstallObstacle(); image(store, "web") != old || o.GetCode() != fewerRights {
+		t.Errorf("the service has %s, and the obstacle %v", image(store, "web"), o)
+	}
+}
+
 func TestUpdateWaits(t *testing.T) {
 	running := func(to uint64, s warrenv1.RolloutState) func(*warrenv1.Service) {
 		return func(service *warrenv1.Service) { service.Rollout = &warrenv1.Rollout{From: 1, To: to, State: s} }

@@ -3,10 +3,12 @@ package autoupdate
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/manager/admission"
 	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
@@ -28,6 +30,7 @@ const (
 	platformMissing     = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_PLATFORM_MISSING
 	imageFailed         = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_IMAGE_FAILED
 	imagesDeleted       = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_IMAGES_DELETED
+	fewerRights         = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_PUSHED_WITH_FEWER_RIGHTS
 )
 
 // patience is how long an obstacle may last before it causes an alert. Other obstacles never do: they end
@@ -113,6 +116,14 @@ func (u *update) unfit(s state.Snapshot, newer *warrenv1.NewerImage, now time.Ti
 	}
 	minAge := u.service.GetSpec().GetAutoUpdate().GetMinAge().AsDuration()
 	o := &warrenv1.UpdateObstacle{Image: newer.GetImage()}
+	// The worker leaves out such images, but the program may have got more rights since its last check.
+	program := admission.CurrentProgram(s, u.service)
+	if pushed := s.PushedFor(program.Stack, newer.GetImage()); strings.HasSuffix(newer.GetImage(), "@"+pushed.GetDigest()) {
+		if rights := program.Distrusts(s, pushed); rights != "" {
+			o.Code, o.Text = fewerRights, admission.Distrust(s, pushed, rights)
+			return o
+		}
+	}
 	switch failed, ripe := failure(u.record, newer.GetImage()), newer.GetFoundAt().AsTime().Add(minAge); {
 	case failed != nil:
 		o.Code, o.Text = imageFailed, failed.GetMessage()

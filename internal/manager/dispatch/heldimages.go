@@ -32,9 +32,6 @@ func (l *leadership) receiveHeld(s *session, report *warrenv1.HeldImages) {
 		delete(held, digest)
 	}
 	l.missing[s.node] = report.GetMissing()
-	if report.GetFull() && l.keeps != nil { // the first report of a session
-		s.keepImages(l.keeps[s.node], l.upcoming[s.node])
-	}
 	l.markCopies()
 }
 

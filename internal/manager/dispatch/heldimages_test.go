@@ -73,6 +73,28 @@ func TestHeldImagesOfNodes(t *testing.T) {
 	})
 }
 
+// A plan from before the node's report would let it delete the only copy of an image.
+func TestLateNodeGetsPlanThatKnowsItsImages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n1 := statetest.Node("n1", func(n *warrenv1.Node) {
+			n.Facts.Features = append(n.Facts.Features, warrenv1.AgentFeature_AGENT_FEATURE_IMAGES)
+		})
+		r := newFixture(t, n1, &warrenv1.Image{Meta: &warrenv1.Meta{Id: "docker.io/library/shop:1"}, Digest: "sha256:a"})
+		a := r.dial("n1", func(h *warrenv1.Hello) { h.Facts = n1.GetFacts() })
+		a.welcome()
+		a.assignments()
+		for range 2 * reportTime / time.Second {
+			time.Sleep(time.Second)
+			a.heartbeat()
+			a.next()
+		}
+		a.hold(true, nil, "sha256:a")
+		if images := a.next().GetKeepImages().GetImages(); len(images) != 1 {
+			t.Errorf("n1 must keep %v", images)
+		}
+	})
+}
+
 func TestNodesAreToldWhichImagesToKeep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		shares := func(n *warrenv1.Node) {

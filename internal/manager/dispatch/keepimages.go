@@ -43,6 +43,7 @@ func (l *leadership) planCopies() error {
 	timer := time.NewTimer(reportTime)
 	defer timer.Stop()
 	var forecast imagecopies.Forecast
+	var told map[*session]bool // the sessions that have the last plan
 	for {
 		select {
 		case <-timer.C:
@@ -55,15 +56,25 @@ func (l *leadership) planCopies() error {
 			return l.ctx.Err()
 		}
 		began, s := time.Now(), l.store.Snapshot()
-		plan := imagecopies.Plan(s, slices.Concat(imagecopies.Pushed(s), imagecopies.OfServices(s)), l.imageReports())
+		// A node gets only plans that know its images. Another plan would let it delete the last copy of one.
+		l.mu.Lock()
+		reported := maps.Clone(l.held)
+		l.mu.Unlock()
+		images := slices.Concat(imagecopies.Pushed(s), imagecopies.OfServices(s), imagecopies.OfSchedules(s))
+		plan := imagecopies.Plan(s, images, l.imageReports())
 		if plan == nil {
 			plan = map[string][]*warrenv1.KeepImage{}
 		}
 		upcoming := forecast.Upcoming(s, began)
 		l.mu.Lock()
+		before := told
+		told = make(map[*session]bool, len(l.sessions))
 		for node, session := range l.sessions {
+			if reported[node] == nil || l.held[node] == nil {
+				continue
+			}
 			same := slices.EqualFunc(l.keeps[node], plan[node], equalImage) && slices.Equal(l.upcoming[node], upcoming[node])
-			if l.held[node] != nil && (l.keeps == nil || !same) {
+			if told[session] = true; !before[session] || !same {
 				session.keepImages(plan[node], upcoming[node])
 			}
 		}

@@ -346,7 +346,8 @@ func (l *leadership) markChange(now state.Snapshot, c state.Change) {
 		object = c.Before
 	}
 	switch key := state.KeyOf(object); key.Table {
-	case statev1.Table_TABLE_SERVICE, statev1.Table_TABLE_REVISION, statev1.Table_TABLE_NODE, statev1.Table_TABLE_IMAGE:
+	case statev1.Table_TABLE_SERVICE, statev1.Table_TABLE_REVISION, statev1.Table_TABLE_NODE, statev1.Table_TABLE_IMAGE,
+		statev1.Table_TABLE_SCHEDULE:
 		l.markCopies()
 	}
 	switch key := state.KeyOf(object); key.Table {

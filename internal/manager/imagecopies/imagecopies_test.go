@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/opencontainers/go-digest"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/manager/state"
@@ -140,13 +142,13 @@ func TestCopiesOfPushedImage(t *testing.T) {
 	kept := map[string][]string{}
 	for node, list := range Plan(s, Pushed(s), r) {
 		for _, image := range list {
-			if kept[image.GetImage()] = append(kept[image.GetImage()], node); !image.GetWhole() {
+			if kept[image.GetImage()] = append(kept[image.GetImage()], node); !image.GetWhole() && node != "n1" {
 				t.Errorf("%s keeps only a part of %s", node, image.GetImage())
 			}
 		}
 	}
 	for image, holder := range map[string]string{"docker.io/library/shop:4@sha256:shop": "n2", "docker.io/library/shop:sha256-shop.sig@sha256:signature": "n3"} {
-		if len(kept[image]) != copies || !slices.Contains(kept[image], holder) {
+		if len(kept[image]) < copies || !slices.Contains(kept[image], holder) {
 			t.Errorf("%s is on %v, want %s and another node", image, kept[image], holder)
 		}
 	}
@@ -161,7 +163,7 @@ func TestSecondCopyOfPushedImage(t *testing.T) {
 		missing     map[string]string
 		want        string
 	}{
-		{"nodes have no room for the rest", []string{"n1"}, []string{"n2"}, map[string]string{"n2": "shop", "n3": "shop", "n4": "shop"}, "n1 n5"},
+		{"nodes have no room for the rest", []string{"n1"}, []string{"n2"}, map[string]string{"n2": "shop", "n3": "shop", "n4": "shop"}, "n1 n2 n5"},
 		{"two copies", []string{"n2", "n4"}, []string{"n1"}, nil, "n2 n4"},
 		{"only a part is left", nil, []string{"n3"}, nil, "n3"},
 		// The node that has received the image reports it a moment after the push. No node could get it before.
@@ -178,6 +180,59 @@ func TestSecondCopyOfPushedImage(t *testing.T) {
 		}))
 		if got := strings.Join(slices.Sorted(maps.Keys(Plan(s, Pushed(s), r))), " "); got != test.want {
 			t.Errorf("%s: got %q, want %q", test.name, got, test.want)
+		}
+	}
+}
+
+func TestLastCopiesOfPushedImage(t *testing.T) {
+	edits := map[rune]func(*warrenv1.Node){
+		'a': func(*warrenv1.Node) {},
+		'd': func(n *warrenv1.Node) { n.Spec.Availability = warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN },
+		'x': func(n *warrenv1.Node) { n.Status.State = warrenv1.NodeState_NODE_STATE_DOWN },
+		'-': func(n *warrenv1.Node) { n.Status.State = warrenv1.NodeState_NODE_STATE_DISCONNECTED },
+	}
+	// The name means another image now, but a service or a schedule has the digest of the earlier one.
+	replaced := &warrenv1.Image{Meta: &warrenv1.Meta{Id: "docker.io/library/shop:1"}, Digest: "sha256:new"}
+	sum := digest.FromString("shop").String()
+	web := service("web", "shop")
+	web[1].(*warrenv1.Revision).ImageDigest = sum
+	job := &warrenv1.ServiceSpec{Task: &warrenv1.TaskSpec{Container: &warrenv1.ContainerSpec{Image: "shop:1@" + sum}}}
+	schedule := &warrenv1.Schedule{Meta: &warrenv1.Meta{Id: "s"}, Spec: &warrenv1.ScheduleSpec{Name: "s", Action: &warrenv1.ScheduleSpec_Job{Job: job}}}
+	for kind, objects := range map[string][]state.Object{
+		"pushed":   {&warrenv1.Image{Meta: replaced.GetMeta(), Digest: sum}},
+		"service":  append(web, replaced),
+		"schedule": {replaced, schedule},
+	} {
+		for _, test := range []struct {
+			nodes   string // n1, n2 and so on: active, drained, down (x) or disconnected (-)
+			holders string
+			want    string // a regular expression
+		}{
+			{"d", "n1", "n1"},
+			{"ddd", "n1 n3", "n1 n3"},
+			{"ddd", "n1 n2 n3", "n. n."},
+			{"da", "n1 n2", "n1 n2"},
+			{"daa", "n1", "n1 n2 n3"},
+			{"daa", "n1 n2", "n1 n2 n3"},
+			{"daa", "n1 n2 n3", "n2 n3"},
+			{"da-", "n1 n2 n3", "n1 n2 n3"},
+			{"xa", "n1 n2", "n1 n2"},
+			{"xaa", "n1 n2 n3", "n2 n3"},
+		} {
+			all, held := append(slices.Clone(objects), statetest.Cluster()), map[string]string{}
+			for i, letter := range test.nodes {
+				all = append(all, node(fmt.Sprint("n", i+1), edits[letter]))
+			}
+			for id := range strings.FieldsSeq(test.holders) {
+				held[id] = sum
+			}
+			r := NewReports(each(held, func(digest string) *warrenv1.HeldImage { return &warrenv1.HeldImage{Digest: digest, Whole: true} }),
+				func(func(string, *warrenv1.MissingImage) bool) {})
+			s := statetest.New(t, all...).Snapshot()
+			got := strings.Join(slices.Sorted(maps.Keys(Plan(s, slices.Concat(Pushed(s), OfServices(s), OfSchedules(s)), r))), " ")
+			if !regexp.MustCompile("^" + test.want + "$").MatchString(got) {
+				t.Errorf("%s, %+v: got %q", kind, test, got)
+			}
 		}
 	}
 }

@@ -17,6 +17,9 @@ type Image struct {
 	// Whole is set if each copy must have all blobs, because no registry has them. Otherwise a copy has
 	// those for the platform of its node.
 	Whole bool
+	// Pushed is set if the nodes may have the only copies of the image: it is a pushed image, or it may have
+	// been one until a user pushed another image under its name.
+	Pushed bool
 	// Admits reports whether a node may have a copy.
 	Admits func(*warrenv1.Node) bool
 	// Runs reports whether a task that runs on a node, or will run there, uses the image. It may be nil.
@@ -39,12 +42,39 @@ func OfServices(s state.Snapshot) (images []Image) {
 // as signatures and Helm charts.
 func Pushed(s state.Snapshot) (images []Image) {
 	for image := range s.Images() {
-		images = append(images, Image{
-			Name: image.GetMeta().GetId() + "@" + image.GetDigest(), Digest: image.GetDigest(), Whole: true,
-			Admits: func(*warrenv1.Node) bool { return true },
-		})
+		images = append(images, whole(image.GetMeta().GetId()+"@"+image.GetDigest()))
 	}
 	return images
+}
+
+// OfSchedules returns the pushed images that schedules name by their digests. A schedule keeps its digest
+// when a user pushes another image under the same name.
+func OfSchedules(s state.Snapshot) (images []Image) {
+	for schedule := range s.Schedules() {
+		for _, name := range specs.Images(schedule.GetSpec().GetJob().GetTask()) {
+			if strings.Contains(name, "@") && mayBePushed(s, name) {
+				images = append(images, whole(name))
+			}
+		}
+	}
+	return images
+}
+
+// whole returns an image that no registry has, and that any node can keep. The name contains the digest.
+func whole(name string) Image {
+	_, digest, _ := strings.Cut(name, "@")
+	return Image{Name: name, Digest: digest, Whole: true, Pushed: true, Admits: func(*warrenv1.Node) bool { return true }}
+}
+
+// mayBePushed reports whether users have pushed images with this name, or with other tags of it.
+func mayBePushed(s state.Snapshot, name string) bool {
+	if !s.HasImages() {
+		return false
+	}
+	for range s.ImagesIn(specs.ImageRepository(name)) {
+		return true
+	}
+	return s.PushedAs(name) != nil
 }
 
 func ofService(s state.Snapshot, service *warrenv1.Service) (images []Image) {
@@ -67,7 +97,8 @@ func ofService(s state.Snapshot, service *warrenv1.Service) (images []Image) {
 				return false
 			},
 		}
-		for _, image.Name = range imagesOf(revision) {
+		for _, image.Name = range specs.RevisionImages(revision) {
+			image.Pushed = mayBePushed(s, image.Name)
 			_, image.Digest, _ = strings.Cut(image.Name, "@")
 			if image.Digest != "" && !slices.ContainsFunc(images, func(other Image) bool { return other.Digest == image.Digest }) {
 				images = append(images, image)
@@ -75,13 +106,4 @@ func ofService(s state.Snapshot, service *warrenv1.Service) (images []Image) {
 		}
 	}
 	return images
-}
-
-// pinned returns the name of a revision's image, with its digest if this is known.
-func pinned(revision *warrenv1.Revision) string {
-	name, digest := revision.GetTask().GetContainer().GetImage(), revision.GetImageDigest()
-	if digest == "" || strings.Contains(name, "@") {
-		return name
-	}
-	return name + "@" + digest
 }

@@ -66,6 +66,11 @@ func Plan(s state.Snapshot, images []Image, r *Reports) map[string][]*warrenv1.K
 			chosen[image.Digest][node] = &warrenv1.KeepImage{Image: image.Name, Whole: image.Whole, SizeBytes: r.size(image.Digest)}
 		}
 	}
+	for _, image := range images {
+		if image.Pushed {
+			keepLastCopies(s, image, r, chosen[image.Digest])
+		}
+	}
 	plan := map[string][]*warrenv1.KeepImage{}
 	for _, nodes := range chosen {
 		for node, image := range nodes {
@@ -92,6 +97,11 @@ type candidate struct {
 	node, platform string
 	rank           int
 	hash           uint64
+}
+
+// compare returns a negative number if a is chosen before b.
+func (a candidate) compare(b candidate) int {
+	return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.hash, b.hash), strings.Compare(a.node, b.node))
 }
 
 // The order in which nodes are chosen.
@@ -147,9 +157,7 @@ func choose(s state.Snapshot, image Image, r *Reports, before map[string]*warren
 			consider(n)
 		}
 	}
-	slices.SortFunc(all, func(a, b candidate) int {
-		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.hash, b.hash), strings.Compare(a.node, b.node))
-	})
+	slices.SortFunc(all, candidate.compare)
 	count := map[string]int{}
 	for _, c := range all {
 		if platforms <= 1 {
@@ -163,14 +171,44 @@ func choose(s state.Snapshot, image Image, r *Reports, before map[string]*warren
 	return nodes
 }
 
+// keepLastCopies adds nodes that have a pushed image to the chosen ones, whatever their state and their
+// availability, until two of the chosen nodes are ready and have the image. Only chosen nodes count,
+// because all others may delete the image at any time.
+func keepLastCopies(s state.Snapshot, image Image, r *Reports, chosen map[string]*warrenv1.KeepImage) {
+	safe := 0
+	var others []candidate
+	for id := range r.held[image.Digest] {
+		node, rank := s.Node(id), may
+		if r.has(image, id) && node.GetStatus().GetState() == warrenv1.NodeState_NODE_STATE_READY {
+			rank = has
+		}
+		if chosen[id] == nil && node != nil {
+			others = append(others, candidate{node: id, rank: rank, hash: hash(image.Digest, id)})
+		} else if rank == has {
+			safe++
+		}
+	}
+	slices.SortFunc(others, candidate.compare)
+	for _, c := range others {
+		if safe >= copies {
+			return
+		}
+		if c.rank == has {
+			safe++
+		}
+		// The node keeps what it has, and gets no further blobs.
+		chosen[c.node] = &warrenv1.KeepImage{Image: image.Name, SizeBytes: r.size(image.Digest)}
+	}
+}
+
 // has reports whether a node has all of an image that a copy must have.
 func (r *Reports) has(image Image, node string) bool {
 	held := r.held[image.Digest][node]
 	return held != nil && (held.GetWhole() || !image.Whole)
 }
 
-// keeps reports whether a node can keep images for others: it is not lost, it is not being emptied, and
-// its agent can do this.
+// keeps reports whether a node can get images for others: it is not lost, it is not drained, and its agent
+// can do this.
 func keeps(n *warrenv1.Node) bool {
 	return n.GetStatus().GetState() != warrenv1.NodeState_NODE_STATE_DOWN &&
 		n.GetSpec().GetAvailability() != warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN && shares(n)

@@ -45,7 +45,7 @@ func (f *Forecast) Upcoming(s state.Snapshot, now time.Time) map[string][]string
 		for node := range nodes {
 			if guessed[key][node] || len(guessed[key]) < maxGuesses*len(nodes) {
 				guessed[key][node] = true
-				images[node] = append(images[node], imagesOf(s.Revision(key.service, key.revision))...)
+				images[node] = append(images[node], specs.RevisionImages(s.Revision(key.service, key.revision))...)
 			}
 		}
 	}
@@ -139,16 +139,11 @@ func Arriving(s state.Snapshot, node string) (images []string) {
 				name, _, _ = strings.Cut(name, ".")
 				for t := range s.TasksByService(s.ServiceByName(name).GetMeta().GetId()) {
 					if lifecycle.Wanted(t) {
-						images = append(images, imagesOf(s.Revision(t.GetServiceId(), t.GetRevision()))...)
+						images = append(images, specs.RevisionImages(s.Revision(t.GetServiceId(), t.GetRevision()))...)
 					}
 				}
 			}
 		}
 	}
 	return images
-}
-
-// imagesOf returns the images that a task of a revision pulls, with their digests if these are known.
-func imagesOf(revision *warrenv1.Revision) []string {
-	return append([]string{pinned(revision)}, specs.StepImages(revision)...)
 }

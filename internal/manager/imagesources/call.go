@@ -64,10 +64,11 @@ func (s *Sources) LocateImage(ctx context.Context, node string, stream Stream) e
 		return connect.NewError(connect.CodeInvalidArgument, "the first message must name the image")
 	}
 	now := s.Store.Snapshot()
-	if !s.Keeps(node, start.GetDigest()) && !needs(now, node, start) && !s.expects(now, node, start) {
+	pushed := s.Pushed(now, start.GetDigest()) // any node may keep a copy, or need it for `warrenctl debug`
+	if !pushed && !s.Keeps(node, start.GetDigest()) && !needs(now, node, start) && !s.expects(now, node, start) {
 		return connect.NewError(connect.CodePermissionDenied, "no task of the node needs this image")
 	}
-	p := &pull{node: node, pushed: s.Pushed(now, start.GetDigest()), unreached: map[string]bool{}, ready: make(chan struct{}, 1)}
+	p := &pull{node: node, pushed: pushed, unreached: map[string]bool{}, ready: make(chan struct{}, 1)}
 	defer s.end(p)
 	received := make(chan error, 1)
 	go func() { // ends when the handler returns, or earlier

@@ -69,11 +69,14 @@ type report struct {
 	newer   []*warrenv1.NewerImage // best first
 	skipped []*warrenv1.NewerImage // see longBefore
 	tags    []string
+	// withheld is set if a user with fewer rights than the service's program has pushed a newer image.
+	withheld *warrenv1.UpdateObstacle
 }
 
 // examine returns the images that a service can be updated to.
 func (c *Checker) examine(ctx context.Context, e examination) report {
-	if all := pushedFor(e.state, e.service, e.of); all != nil {
+	all, withheld := pushedFor(e.state, e.service, e.of)
+	if all != nil {
 		e.source = all
 	} else {
 		v, err := c.visit(ctx, e.of.name, times.Later(e.notBefore, e.changedAt()))
@@ -84,7 +87,7 @@ func (c *Checker) examine(ctx context.Context, e examination) report {
 		e.source = v
 	}
 	e.run(ctx)
-	e.at = e.source.answeredAt()
+	e.at, e.withheld = e.source.answeredAt(), e.withheldObstacle(withheld)
 	return e.report
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cuemby/warren/internal/imagetag"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/registryclient"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -55,6 +56,9 @@ func (c *Checker) listOne(ctx context.Context, s state.Snapshot, service *warren
 	switch {
 	case r.err != nil:
 		entry.Problem = r.err.Error()
+	case r.withheld != nil:
+		entry.Problem, _ = reason.UpdateObstacle(r.withheld, entry.GetService())
+		entry.Partial = true
 	case r.missing && len(r.newer) == 0:
 		entry.Problem, entry.CheckedAt = registryclient.ErrNotFound.Error(), nil
 	case r.listErr != nil:

@@ -48,6 +48,8 @@ func (r report) obstacle(service *warrenv1.Service, of image, now time.Time) *wa
 		o.Code = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_DENIED
 	case r.err != nil:
 		o.Code, o.Text, patience = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_REGISTRY_FAILED, r.err.Error(), outageTime
+	case r.withheld != nil:
+		o.Code, o.Image, o.Text = r.withheld.GetCode(), r.withheld.GetImage(), r.withheld.GetText()
 	case r.missing && len(r.newer) == 0:
 		o.Code = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_TAG_MISSING
 	case r.listErr != nil:

@@ -77,8 +77,9 @@ func (w *Worker) due(s state.Snapshot, began time.Time) (due []string, next time
 		if p == nil {
 			p = &plan{}
 			// A new leader does not ask the registries for all images at once.
-			if of, _ := imageOf(s, service); w.plans == nil && specs.AutoUpdates(service.GetSpec()) != 0 &&
-				service.GetImageUpdates().GetCheckedImage() == specImage(service) && pushedFor(s, service, of) == nil {
+			of, _ := imageOf(s, service)
+			if all, _ := pushedFor(s, service, of); w.plans == nil && specs.AutoUpdates(service.GetSpec()) != 0 &&
+				service.GetImageUpdates().GetCheckedImage() == specImage(service) && all == nil {
 				p.inputs, p.next = inputs, began.Add(offset(of.name))
 			}
 		}
@@ -99,9 +100,12 @@ func inputsOf(s state.Snapshot, service *warrenv1.Service) string {
 	// The number also changes if an update was rolled back before the worker has seen it.
 	fmt.Fprintln(&inputs, specImage(service), of.digest, service.GetLastRevision())
 	fmt.Fprintln(&inputs, specs.AutoUpdates(service.GetSpec()), loginOf(s, of).GetMeta().GetVersion())
-	all := pushedFor(s, service, of)
-	for _, tag := range slices.Sorted(maps.Keys(all)) {
-		fmt.Fprintln(&inputs, tag, all[tag].GetDigest())
+	all, withheld := pushedFor(s, service, of)
+	for _, images := range []pushed{all, withheld} {
+		for _, tag := range slices.Sorted(maps.Keys(images)) {
+			fmt.Fprint(&inputs, tag, " ", images[tag].GetDigest(), " ")
+		}
+		fmt.Fprintln(&inputs)
 	}
 	for _, p := range specs.Prerequisites(service, s.ServiceByName) {
 		if p.Migration { // the service follows its migration without waiting for the next check
@@ -235,6 +239,9 @@ func matters(c state.Change) bool {
 	switch o := cmp.Or(c.After, c.Before).(type) {
 	case *warrenv1.Image:
 		return true
+	case *warrenv1.Cluster:
+		before, _ := c.Before.(*warrenv1.Cluster)
+		return before.GetSpec().GetReserveHostAccess() != o.GetSpec().GetReserveHostAccess()
 	case *warrenv1.Secret:
 		return o.GetSpec().GetKind() == warrenv1.SecretKind_SECRET_KIND_REGISTRY_LOGIN
 	case *warrenv1.Revision:

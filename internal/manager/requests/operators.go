@@ -5,12 +5,12 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/caller"
+	"github.com/cuemby/warren/internal/manager/admission"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/pki"
@@ -18,11 +18,12 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// CheckRights returns an error if the caller may not make the changes of a transaction, or if a
-// stack would exceed its quota. Writer checks each request, so that this applies to all ways to
-// make a change. `s` is the state before the transaction.
+// CheckRights returns an error if the caller may not make the changes of a transaction, if a stack
+// would exceed its quota, or if a program would get the image of a user with fewer rights. Writer
+// checks each request, so that this applies to all ways to make a change. `s` is the state before
+// the transaction.
 func CheckRights(ctx context.Context, s state.Snapshot, t *state.Transaction) error {
-	if !isLimited(caller.From(ctx).Role) && len(s.Cluster().GetSpec().GetStackQuotas()) == 0 {
+	if !isLimited(caller.From(ctx).Role) && len(s.Cluster().GetSpec().GetStackQuotas()) == 0 && !s.HasImages() {
 		return nil
 	}
 	after, changes, err := s.DryRun(t)
@@ -41,7 +42,14 @@ func checkChanges(ctx context.Context, before, after state.Snapshot, changes []s
 	if err := checkQuotas(before, after, changes); err != nil {
 		return err
 	}
-	who := caller.From(ctx)
+	if err := checkCaller(caller.From(ctx), before, after, changes); err != nil {
+		return err
+	}
+	return checkPushedImages(ctx, before, after, changes)
+}
+
+// checkCaller returns an error if the role of the caller does not permit the changes.
+func checkCaller(who caller.Caller, before, after state.Snapshot, changes []state.Change) error {
 	if !isLimited(who.Role) {
 		return nil
 	}
@@ -100,7 +108,7 @@ func (o operator) checkChange(then state.Snapshot, change state.Change) error {
 		return o.checkAccess("service "+after.GetSpec().GetName(), before.GetSpec(), after.GetSpec(), true)
 	case *warrenv1.Volume:
 		folder := specs.NodeFolder(after.GetSpec().GetOptions())
-		if change.Before == nil && folder != "" && o.reserved && !o.isOffered(after.GetSpec().GetOptions()) {
+		if change.Before == nil && folder != "" && o.reserved && !admission.IsOffered(o.Snapshot, after.GetSpec().GetOptions()) {
 			return refusal.Errorf(refusal.Forbidden, "volume %s would give access to %s on the nodes, which this cluster reserves for admins: ask an admin to create the volume; operators can then use it", after.GetSpec().GetName(), folder)
 		}
 	}
@@ -121,22 +129,6 @@ func (o operator) checkValue(before, after *warrenv1.Secret) error {
 	for p := range programs(o.Snapshot) {
 		if why := o.moreRights(p, p.receives(id)); why != "" && specs.UsesSecret(p.task, id) {
 			return refusal.Errorf(refusal.Forbidden, "%s uses %s, and %s to change the value", p.name, what, why)
-		}
-	}
-	return nil
-}
-
-// checkImages refuses to push or remove an image if a program with more rights than the caller would
-// use another image after its next restart.
-func (o operator) checkImages(then state.Snapshot) error {
-	for p := range programs(o.Snapshot) {
-		for _, image := range specs.Images(p.task) {
-			if strings.Contains(image, "@") || o.PushedFor(p.stack, image).GetDigest() == then.PushedFor(p.stack, image).GetDigest() {
-				continue
-			}
-			if why := o.moreRights(p, true); why != "" {
-				return refusal.Errorf(refusal.Forbidden, "%s uses image %s, and %s to replace or remove the image, or push another tag", p.name, image, why)
-			}
 		}
 	}
 	return nil
@@ -207,22 +199,7 @@ func (o operator) reservedAccess(task *warrenv1.TaskSpec) []string {
 	if !o.reserved {
 		return nil
 	}
-	task = proto.CloneOf(task)
-	if c := task.GetContainer(); c != nil {
-		c.Mounts = slices.DeleteFunc(c.GetMounts(), func(m *warrenv1.Mount) bool { return o.isOffered(m.GetVolume().GetOptions()) })
-	}
-	return specs.HostAccess(task)
-}
-
-// isOffered reports whether a volume with the same options exists. All operators can use this
-// volume.
-func (o operator) isOffered(options map[string]string) bool {
-	for v := range o.Volumes() {
-		if specs.NodeFolder(options) != "" && specs.SameVolumeOptions(v.GetSpec().GetOptions(), options) {
-			return true
-		}
-	}
-	return false
+	return admission.HostAccess(o.Snapshot, task)
 }
 
 // withoutAmounts returns a copy of a spec without the settings that do not decide which program

@@ -33,12 +33,15 @@ func checkQuotas(before, after state.Snapshot, changes []state.Change) error {
 	return nil
 }
 
-// AddQuota adds the stack's quota to an entry, and what the stack may use, if there is a quota.
+// AddQuota adds the stack's quota to an entry, and what the stack may use, if there is a quota or
+// if users of the stack have pushed images.
 func AddQuota(s state.Snapshot, entry *warrenv1.StackEntry) {
 	stack := entry.GetStack().GetMeta().GetId()
-	if entry.Quota = s.Cluster().GetSpec().GetStackQuotas()[stack]; entry.Quota != nil {
+	images := StackImageSpace(s, stack)
+	if entry.Quota = s.Cluster().GetSpec().GetStackQuotas()[stack]; entry.Quota != nil || images > 0 {
 		used := useOf(s, stack)
 		entry.Used = &warrenv1.StackQuota{NanoCpus: used.NanoCPUs, MemoryBytes: used.MemoryBytes, Tasks: uint32(used.Tasks)}
+		entry.Used.ImageSpaceBytes = images
 	}
 }
 

@@ -116,8 +116,7 @@ func (u StackUser) CheckRequest(s state.Snapshot, message any) error {
 		return u.checkStart(s, r.GetStart())
 	case *warrenv1.ForwardPortRequest:
 		return u.checkStart(s, r.GetStart())
-	case *warrenv1.ListImagesRequest, // see OwnPart
-		*warrenv1.GetImageRequest: // a stack can run any image, as it can those of registries with the cluster's login
+	case *warrenv1.ListImagesRequest, *warrenv1.GetImageRequest: // see OwnPart; GetImage hides those of other stacks
 		return nil
 	case *warrenv1.DeleteImageRequest:
 		return u.checkImage(r.GetName())
@@ -139,26 +138,6 @@ func (u StackUser) checkStack(name string) error {
 		return nil
 	}
 	return u.refuse("and not stack %s", name)
-}
-
-// checkImage returns an error unless the name of an image is that of a stack, or begins with it, such as
-// shop:4 or shop/web:4 for the stack shop.
-func (u StackUser) checkImage(name string) error {
-	if u.StackOfImage(name) != "" {
-		return nil
-	}
-	return u.refuse("whose images have the names STACK and STACK/…, and not image %s", name)
-}
-
-// StackOfImage returns the stack of the user to which an image belongs by its name, or "".
-func (u StackUser) StackOfImage(name string) string {
-	repository := specs.ImageRepository(name)
-	for _, stack := range u.stacks {
-		if repository == "docker.io/library/"+stack || strings.HasPrefix(repository, "docker.io/"+stack+"/") {
-			return stack
-		}
-	}
-	return ""
 }
 
 func (u StackUser) checkService(s state.Snapshot, ref string) error {
@@ -258,7 +237,9 @@ func (u StackUser) OwnPart(s state.Snapshot, answer any) {
 	case *warrenv1.ListSchedulesResponse:
 		a.Schedules = slices.DeleteFunc(a.GetSchedules(), func(e *warrenv1.Schedule) bool { return !u.has(e.GetSpec()) })
 	case *warrenv1.ListImagesResponse:
-		a.Images = slices.DeleteFunc(a.GetImages(), func(e *warrenv1.ImageEntry) bool { return u.checkImage(e.GetImage().GetMeta().GetId()) != nil })
+		u.ownImages(s, a)
+	case *warrenv1.GetImageResponse:
+		u.ownImageEntry(s, a.GetEntry())
 	case *warrenv1.ListSecretsResponse:
 		a.Secrets = slices.DeleteFunc(a.GetSecrets(), func(e *warrenv1.SecretEntry) bool { return !u.has(e.GetSecret().GetSpec()) })
 	}
@@ -343,7 +324,7 @@ func (u StackUser) owns(s state.Snapshot, o state.Object) bool {
 	case *warrenv1.Schedule:
 		return u.has(o.GetSpec())
 	case *warrenv1.Image:
-		return u.checkImage(o.GetMeta().GetId()) == nil
+		return u.OwnsImage(o)
 	case *warrenv1.Network:
 		return u.has(o.GetSpec())
 	case *warrenv1.Volume:
@@ -380,6 +361,7 @@ func (u StackUser) foreign(s state.Snapshot, o state.Object) (uses []string) {
 	if spec == nil {
 		return nil
 	}
+	uses = append(uses, u.foreignImages(s, spec.GetTask())...)
 	for name := range specs.Networks(spec) {
 		if !u.has(s.Network(name).GetSpec()) {
 			uses = append(uses, "network "+name)

@@ -37,6 +37,9 @@ func (s Snapshot) Image(name string) *warrenv1.Image { return imageKind.in(s).ge
 // Images iterates over all pushed images by name.
 func (s Snapshot) Images() iter.Seq[*warrenv1.Image] { return imageKind.in(s).all() }
 
+// HasImages reports whether there are pushed images.
+func (s Snapshot) HasImages() bool { return imageKind.in(s).size() > 0 }
+
 // ImagesIn iterates over the pushed images of a repository, such as docker.io/library/shop, by name.
 func (s Snapshot) ImagesIn(repository string) iter.Seq[*warrenv1.Image] {
 	return imageKind.in(s).byIDPrefix(repository + ":")
@@ -62,7 +65,7 @@ func (s Snapshot) PushedFor(stack, name string) *warrenv1.Image {
 // PushedAs returns the pushed image that a user means by a name, such as shop:4, or nil. After `docker push
 // m1:7420/shop:4`, people also use this longer name: it begins with the address of a manager.
 func (s Snapshot) PushedAs(name string) *warrenv1.Image {
-	if imageKind.in(s).size() == 0 {
+	if !s.HasImages() {
 		return nil // most clusters have no pushed images, and parsing a name is slow
 	}
 	full := specs.TaggedImage(name)

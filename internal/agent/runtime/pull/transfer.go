@@ -100,11 +100,23 @@ func (t *Transfer) NextLogin(ctx context.Context, registry string) bool {
 	return true
 }
 
-// Resolver returns the resolver for containerd's client.
-func (t *Transfer) Resolver(ctx context.Context) remotes.Resolver {
-	resolver := docker.NewResolver(docker.ResolverOptions{
+// Registry returns a resolver that asks only the registry.
+func (t *Transfer) Registry(ctx context.Context) remotes.Resolver {
+	return docker.NewResolver(docker.ResolverOptions{
 		Hosts: func(registry string) ([]docker.RegistryHost, error) { return t.hostsOf(ctx, registry) },
 	})
+}
+
+// Pushed reports whether the managers have said that a user has pushed the image to the cluster.
+func (t *Transfer) Pushed() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.shared != nil && t.shared.Pushed()
+}
+
+// Resolver returns the resolver for containerd's client.
+func (t *Transfer) Resolver(ctx context.Context) remotes.Resolver {
+	resolver := t.Registry(ctx)
 	if t.client.Share != nil {
 		resolver = nodesResolver{resolver, t}
 	}

@@ -45,25 +45,33 @@ func (h *Handler) checkNode(ctx context.Context, node *warrenv1.Node, repository
 }
 
 // storeManifest stores a manifest on a node, and copies the blobs to it that only other nodes have. A copied
-// manifest can refer to further blobs.
+// manifest can refer to further blobs. Blobs that the caller may not read count as missing.
 func (h *Handler) storeManifest(ctx context.Context, s state.Snapshot, node *warrenv1.Node, manifest *warrenv1.StoreManifestPurpose) (*warrenv1.StoredManifest, error) {
-	copied := map[string]bool{}
+	copied, readable := map[string]bool{}, h.readable(ctx, s)
+	incomplete := func(blob string) error {
+		return refusal.Errorf(refusal.Missing, "the image is incomplete: %s does not have %s: push again", requests.NodeName(node), blob)
+	}
 	for {
 		answer, err := h.ask(ctx, node, &warrenv1.OpenStream{Purpose: &warrenv1.OpenStream_StoreManifest{StoreManifest: manifest}})
 		if err != nil {
 			return nil, err
 		}
 		stored := answer.GetStoredManifest()
+		for _, blob := range stored.GetBlobs() {
+			if !readable(blob.GetDigest()) {
+				return nil, incomplete(blob.GetDigest())
+			}
+		}
 		if len(stored.GetMissing()) == 0 {
 			return stored, nil
 		}
 		for _, blob := range stored.GetMissing() {
 			err := errMissing
-			if !copied[blob] {
+			if !copied[blob] && readable(blob) {
 				err = h.copyBlob(ctx, s, manifest.GetRepository(), blob, node)
 			}
 			if errors.Is(err, errMissing) {
-				return nil, refusal.Errorf(refusal.Missing, "the image is incomplete: %s does not have %s: push again", requests.NodeName(node), blob)
+				return nil, incomplete(blob)
 			}
 			if err != nil {
 				return nil, err

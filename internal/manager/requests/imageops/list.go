@@ -5,10 +5,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/manager/imagecopies"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -28,8 +30,8 @@ func (h *Handler) ListImages(_ context.Context, req *warrenv1.ListImagesRequest)
 		}
 		images = s.ImagesIn(repository)
 	}
-	users, nodes := usersOf(s), h.nodesWith(s)
-	res := &warrenv1.ListImagesResponse{UsedBytes: usedSpace(s, "", nil), LimitBytes: spaceLimit(s)}
+	entryOf := h.entries(s)
+	res := &warrenv1.ListImagesResponse{UsedBytes: usedSpace(s), LimitBytes: spaceLimit(s), Stacks: stackSpaces(s)}
 	for image := range images {
 		if after != nil && image.GetMeta().GetId() <= after[0] {
 			continue
@@ -38,27 +40,39 @@ func (h *Handler) ListImages(_ context.Context, req *warrenv1.ListImagesRequest)
 			res.NextPageToken = requests.Cursor{res.Images[size-1].GetImage().GetMeta().GetId()}.Token()
 			break
 		}
-		res.Images = append(res.Images, &warrenv1.ImageEntry{Image: image, Services: users(image), Nodes: nodes[image.GetDigest()]})
+		res.Images = append(res.Images, entryOf(image))
 	}
 	return res, nil
 }
 
 // GetImage implements warrenv1connect.ImageServiceHandler.
-func (h *Handler) GetImage(_ context.Context, req *warrenv1.GetImageRequest) (*warrenv1.GetImageResponse, error) {
+func (h *Handler) GetImage(ctx context.Context, req *warrenv1.GetImageRequest) (*warrenv1.GetImageResponse, error) {
 	s := h.Store.Snapshot()
-	image, err := find(s, req.GetName())
-	if err != nil {
-		return nil, err
+	image := s.PushedAs(req.GetName())
+	if image == nil || !visible(ctx, s, image) {
+		return nil, notPushed(req.GetName())
 	}
-	return &warrenv1.GetImageResponse{Entry: &warrenv1.ImageEntry{Image: image, Services: usersOf(s)(image), Nodes: h.nodesWith(s)[image.GetDigest()]}}, nil
+	return &warrenv1.GetImageResponse{Entry: h.entries(s)(image)}, nil
 }
 
-// find returns the pushed image that a user names.
-func find(s state.Snapshot, name string) (*warrenv1.Image, error) {
-	if image := s.PushedAs(name); image != nil {
-		return image, nil
+// visible reports whether the caller may know that a pushed image exists.
+func visible(ctx context.Context, s state.Snapshot, image *warrenv1.Image) bool {
+	who := caller.From(ctx)
+	return !pki.IsStackUser(who.Role) || requests.StackUserOf(s, who).MayRun(image)
+}
+
+func notPushed(name string) error {
+	return refusal.NotFound("no pushed image has the name %q: list them with `warrenctl image ls`", name)
+}
+
+// entries returns a function that returns an image with its users and nodes.
+func (h *Handler) entries(s state.Snapshot) func(*warrenv1.Image) *warrenv1.ImageEntry {
+	users, nodes := usersOf(s), h.nodesWith(s)
+	return func(image *warrenv1.Image) *warrenv1.ImageEntry {
+		return &warrenv1.ImageEntry{
+			Image: image, Services: users.services.of(s, image), Schedules: users.schedules.of(s, image), Nodes: nodes[image.GetDigest()],
+		}
 	}
-	return nil, refusal.NotFound("no pushed image has the name %q: list them with `warrenctl image ls`", name)
 }
 
 // DeleteImage implements warrenv1connect.ImageServiceHandler.
@@ -67,12 +81,18 @@ func (h *Handler) DeleteImage(ctx context.Context, req *warrenv1.DeleteImageRequ
 }
 
 func remove(s state.Snapshot, t *state.Transaction, _ requests.Call, req *warrenv1.DeleteImageRequest) (*warrenv1.DeleteImageResponse, error) {
-	image, err := find(s, req.GetName())
-	if err != nil {
-		return nil, err
+	image := s.PushedAs(req.GetName())
+	if image == nil {
+		return nil, notPushed(req.GetName())
 	}
-	if users := usersOf(s)(image); len(users) > 0 && !req.GetForce() {
-		return nil, refusal.NotPossible("%s is in use by %s: remove the service first, or add --force; its tasks then continue to run, but new ones need the registry", req.GetName(), strings.Join(users, ", "))
+	users := usersOf(s)
+	names := users.services.of(s, image)
+	for _, schedule := range users.schedules.of(s, image) {
+		names = append(names, "schedule "+schedule)
+	}
+	if len(names) > 0 && !req.GetForce() {
+		return nil, refusal.NotPossible("%s is in use by %s: remove the service or schedule first, or add --force; "+
+			"tasks then continue to run, but new ones need the registry", req.GetName(), strings.Join(names, ", "))
 	}
 	t.Delete(image)
 	deleteAttached(s, t, image, nil)
@@ -81,7 +101,7 @@ func remove(s state.Snapshot, t *state.Transaction, _ requests.Call, req *warren
 
 // deleteAttached deletes the signatures, SBOMs and other artifacts of an image that is deleted, or replaced by
 // `after`. They stay if the image has another name in its repository, or is a part of another image. They also
-// stay while a service needs the image: a later call for the repository then deletes them. The tag of an
+// stay while a service or schedule needs the image: a later call for the repository then deletes them. The tag of an
 // artifact contains the digest to which it belongs: sha256-HEX (OCI distribution specification, section
 // "Referrers Tag Schema"), with a suffix such as .sig if cosign has pushed it (specs/SIGNATURE_SPEC.md of
 // cosign).
@@ -100,7 +120,7 @@ func deleteAttached(s state.Snapshot, t *state.Transaction, before, after *warre
 			add(present, image)
 		}
 	}
-	for _, image := range imagecopies.OfServices(s) {
+	for _, image := range slices.Concat(imagecopies.OfServices(s), imagecopies.OfSchedules(s)) {
 		needed[image.Digest] = true
 	}
 	for image := range s.ImagesIn(repository) {
@@ -116,35 +136,6 @@ func deleteAttached(s state.Snapshot, t *state.Transaction, before, after *warre
 		case image.GetAttachedTo() != attachedTo:
 			state.Update(t, image, func(i *warrenv1.Image) { i.AttachedTo = attachedTo })
 		}
-	}
-}
-
-// usersOf returns a function that returns the names of the services that use an image: the current
-// revision names it, or runs it.
-func usersOf(s state.Snapshot) func(*warrenv1.Image) []string {
-	byName, byDigest := map[string][]string{}, map[string][]string{}
-	for service := range s.Services() {
-		name, image := service.GetSpec().GetName(), service.GetSpec().GetTask().GetContainer().GetImage()
-		if pushed := s.PushedAs(image); pushed != nil {
-			byName[pushed.GetMeta().GetId()] = append(byName[pushed.GetMeta().GetId()], name)
-		}
-		revision := s.Revision(service.GetMeta().GetId(), service.GetRevision())
-		for _, image := range specs.StepImages(revision) {
-			if _, digest, known := strings.Cut(image, "@"); known {
-				key := specs.ImageRepository(image) + "@" + digest
-				byDigest[key] = append(byDigest[key], name)
-			}
-		}
-		if revision.GetImageDigest() != "" {
-			key := specs.ImageRepository(image) + "@" + revision.GetImageDigest()
-			byDigest[key] = append(byDigest[key], name)
-		}
-	}
-	return func(image *warrenv1.Image) []string {
-		name := image.GetMeta().GetId()
-		users := slices.Concat(byName[name], byDigest[specs.ImageRepository(name)+"@"+image.GetDigest()])
-		slices.Sort(users)
-		return slices.Compact(users)
 	}
 }
 

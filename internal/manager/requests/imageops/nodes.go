@@ -110,15 +110,20 @@ func newUpload(node *warrenv1.Node, digest string) string {
 	return node.GetMeta().GetId() + "." + name
 }
 
-// uploadNode returns the node to which an upload goes, and the node's name for the upload.
-func uploadNode(s state.Snapshot, upload string) (*warrenv1.Node, string, error) {
+// uploadNode returns the node to which an upload goes, and the node's name for the upload. Each stack has
+// names of its own: otherwise a stack could complete another one's upload, and then read the blob. The
+// stack is empty for users of the whole cluster.
+func uploadNode(s state.Snapshot, stack, upload string) (*warrenv1.Node, string, error) {
 	id, name, _ := strings.Cut(upload, ".")
 	node := s.Node(id)
-	if node == nil || name == "" {
+	if node == nil || name == "" || strings.ContainsAny(name, ".:") {
 		return nil, "", refusal.NotFound("the upload %q does not exist: push again", upload)
 	}
 	if problem := requests.NotReady(node); problem != "" {
 		return nil, "", refusal.Errorf(refusal.Away, "%s, which receives the image, cannot be reached now: %s: push again", requests.NodeName(node), problem)
+	}
+	if stack != "" {
+		name = stack + "." + name
 	}
 	return node, name, nil
 }

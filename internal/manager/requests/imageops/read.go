@@ -20,7 +20,7 @@ func (h *Handler) ReadBlob(ctx context.Context, req *warrenv1.ReadBlobRequest, s
 	name, mediaType := req.GetReference(), ""
 	if _, err := digest.Parse(name); err != nil {
 		image := s.Image(repository + ":" + name)
-		if image == nil {
+		if image == nil || !visible(ctx, s, image) {
 			return refusal.NotFound("nobody has pushed %s:%s: list the pushed images with `warrenctl image ls`", repository, name)
 		}
 		name, mediaType = image.GetDigest(), image.GetMediaType()
@@ -30,6 +30,9 @@ func (h *Handler) ReadBlob(ctx context.Context, req *warrenv1.ReadBlobRequest, s
 				mediaType = image.GetMediaType()
 			}
 		}
+	}
+	if !h.readable(ctx, s)(name) {
+		return errMissing
 	}
 	return firstWith(h.sources(s, repository, name), func(node *warrenv1.Node) error {
 		from, err := h.open(ctx, node, &warrenv1.OpenStream{Purpose: &warrenv1.OpenStream_ReadBlob{ReadBlob: &warrenv1.ReadBlobPurpose{

@@ -31,6 +31,8 @@ type Handler struct {
 	Exchange *relay.Exchange
 	// Held, which may be nil, iterates over the images that nodes have, with the ids of these nodes.
 	Held func() iter.Seq2[string, *warrenv1.HeldImage]
+
+	unfinished unfinished
 }
 
 var _ warrenv1connect.ImageServiceHandler = (*Handler)(nil)

@@ -1,46 +1,103 @@
 package imageops
 
 import (
-	"cmp"
+	"maps"
+	"slices"
 
 	"github.com/docker/go-units"
 
 	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// defaultSpace is the default of ClusterSpec.image_space_bytes.
-const defaultSpace = 50 << 30
+// spaceLimit returns the limit for the total size of all pushed images.
+func spaceLimit(s state.Snapshot) uint64 { return specs.ImageSpace(s.Cluster().GetSpec()) }
 
-// spaceLimit returns how much space all pushed images may need together.
-func spaceLimit(s state.Snapshot) uint64 {
-	return cmp.Or(s.Cluster().GetSpec().GetImageSpaceBytes(), defaultSpace)
+// stackLimit returns the limit for the total size of the images that users of a stack push.
+func stackLimit(s state.Snapshot, stack string) uint64 {
+	return specs.StackImageSpace(s.Cluster().GetSpec(), stack)
 }
 
-// noSpace returns the error for a push that exceeds the limit.
+// usedSpace returns the total size of all pushed images.
+func usedSpace(s state.Snapshot) uint64 {
+	return requests.ImageSpace(s, func(*warrenv1.Image) bool { return true })
+}
+
+// noSpace returns the error for a push that exceeds the limit of the cluster.
 func noSpace(s state.Snapshot) error {
 	return refusal.Errorf(refusal.Full, "the pushed images need more than %s together: remove old ones (`warrenctl image ls`, `warrenctl image rm`), or permit more with `warrenctl cluster update --image-space`",
 		units.BytesSize(float64(spaceLimit(s))))
 }
 
-// usedSpace returns how much space all pushed images need. If `name` is set, this image is replaced by one
-// with other blobs. Layers that several images contain count once.
-func usedSpace(s state.Snapshot, name string, blobs []*warrenv1.ImageBlob) (sum uint64) {
-	seen := map[string]bool{}
-	add := func(blobs []*warrenv1.ImageBlob) {
-		for _, blob := range blobs {
-			if !seen[blob.GetDigest()] {
-				seen[blob.GetDigest()] = true
-				sum += blob.GetSizeBytes()
-			}
-		}
+// noStackSpace returns the error for a push that exceeds the limit of a stack.
+func noStackSpace(s state.Snapshot, stack string) error {
+	return refusal.Errorf(refusal.Full, "the images of stack %s are limited to %s in total: remove old ones "+
+		"(`warrenctl image ls`, `warrenctl image rm`), or ask an admin to run `warrenctl stack quota %[1]s --image-space`",
+		stack, units.BytesSize(float64(stackLimit(s, stack))))
+}
+
+// checkSpace returns an error if a transaction makes the pushed images exceed the limit of the cluster,
+// or that of a stack. The stack is empty for users of the whole cluster. A push that needs no more space
+// is always possible.
+func checkSpace(s state.Snapshot, t *state.Transaction, stack string) error {
+	after, _, err := s.DryRun(t)
+	if err != nil {
+		return err
 	}
-	add(blobs)
+	if stack != "" &&
+		requests.StackImageSpace(after, stack) > max(stackLimit(s, stack), requests.StackImageSpace(s, stack)) {
+		return noStackSpace(s, stack)
+	}
+	if usedSpace(after) > max(spaceLimit(s), usedSpace(s)) {
+		return noSpace(s)
+	}
+	return nil
+}
+
+// stackSpaces returns the image space of the stacks whose users have pushed images.
+func stackSpaces(s state.Snapshot) (spaces []*warrenv1.StackImageSpace) {
+	stacks := map[string]bool{}
 	for image := range s.Images() {
-		if image.GetMeta().GetId() != name {
-			add(image.GetBlobs())
-		}
+		stacks[image.GetStack()] = true
 	}
-	return sum
+	delete(stacks, "")
+	for _, stack := range slices.Sorted(maps.Keys(stacks)) {
+		spaces = append(spaces, &warrenv1.StackImageSpace{
+			Stack: stack, UsedBytes: requests.StackImageSpace(s, stack), LimitBytes: stackLimit(s, stack),
+		})
+	}
+	return spaces
+}
+
+// room decides how large one upload may become.
+type room struct {
+	snapshot state.Snapshot
+	stack    string // empty for users of the whole cluster
+	// cluster and ofStack are the largest sizes that the limits of the cluster and of the stack permit.
+	cluster, ofStack uint64
+}
+
+// roomFor returns the room for an upload. `begin` is the node's first answer.
+func roomFor(s state.Snapshot, stack string, begin *warrenv1.BlobData) room {
+	left := func(limit, used uint64) uint64 { return limit - min(limit, used) }
+	// The pending bytes include what the upload has already.
+	r := room{snapshot: s, stack: stack, cluster: begin.GetOffset() + left(spaceLimit(s), usedSpace(s)+begin.GetPendingBytes())}
+	if stack != "" {
+		r.ofStack = left(stackLimit(s, stack), requests.StackImageSpace(s, stack))
+	}
+	return r
+}
+
+// check returns an error if the upload must not have this size.
+func (r room) check(size uint64) error {
+	switch {
+	case r.stack != "" && size > r.ofStack:
+		return noStackSpace(r.snapshot, r.stack)
+	case size > r.cluster:
+		return noSpace(r.snapshot)
+	}
+	return nil
 }

@@ -43,6 +43,7 @@ func FindSchedule(s state.Snapshot, name string) (*warrenv1.Schedule, error) {
 
 // CreateSchedule implements warrenv1connect.ScheduleServiceHandler.
 func (h *Handler) CreateSchedule(ctx context.Context, req *warrenv1.CreateScheduleRequest) (*warrenv1.CreateScheduleResponse, error) {
+	ctx = requests.WithChosenImages(ctx, req.GetChosenImages())
 	if req.GetDryRun() {
 		ctx = requests.WithPlan(ctx, &requests.Plan{})
 	}
@@ -135,6 +136,7 @@ func (h *Handler) GetSchedule(_ context.Context, req *warrenv1.GetScheduleReques
 
 // UpdateSchedule implements warrenv1connect.ScheduleServiceHandler.
 func (h *Handler) UpdateSchedule(ctx context.Context, req *warrenv1.UpdateScheduleRequest) (*warrenv1.UpdateScheduleResponse, error) {
+	ctx = requests.WithChosenImages(ctx, req.GetChosenImages())
 	spec := req.GetSpec()
 	var updated *warrenv1.Schedule
 	after, err := h.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {

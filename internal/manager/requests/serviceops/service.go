@@ -37,6 +37,7 @@ var _ warrenv1connect.ServiceServiceHandler = (*Handler)(nil)
 
 // CreateService implements warrenv1connect.ServiceServiceHandler.
 func (h *Handler) CreateService(ctx context.Context, req *warrenv1.CreateServiceRequest) (*warrenv1.CreateServiceResponse, error) {
+	ctx = requests.WithChosenImages(ctx, req.GetChosenImages())
 	spec := req.GetSpec()
 	if err := CheckService(nil, spec); err != nil {
 		return nil, err
@@ -111,6 +112,7 @@ func (h *Handler) GetService(_ context.Context, req *warrenv1.GetServiceRequest)
 
 // UpdateService implements warrenv1connect.ServiceServiceHandler.
 func (h *Handler) UpdateService(ctx context.Context, req *warrenv1.UpdateServiceRequest) (*warrenv1.UpdateServiceResponse, error) {
+	ctx = requests.WithChosenImages(ctx, req.GetChosenImages())
 	spec := req.GetSpec()
 	var before *warrenv1.ServiceSpec
 	to := Edit{

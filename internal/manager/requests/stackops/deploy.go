@@ -84,6 +84,7 @@ func (d *deployment) keepsReplicas(service *warrenv1.ServiceSpec) bool {
 
 // DeployStack implements warrenv1connect.StackServiceHandler.
 func (h *Handler) DeployStack(ctx context.Context, req *warrenv1.DeployStackRequest) (*warrenv1.DeployStackResponse, error) {
+	ctx = requests.WithChosenImages(ctx, req.GetChosenImages())
 	values, err := stackValues(req)
 	if err != nil {
 		return nil, err

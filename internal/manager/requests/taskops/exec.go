@@ -76,6 +76,13 @@ func (h *ExecHandler) open(ctx context.Context, t *warrenv1.Task, ask *warrenv1.
 		name := requests.TaskName(s, t)
 		return nil, refusal.NotPossible("task %s does not run yet, because it has no node: `warrenctl why task %[1]s` shows the reason", name)
 	}
+	if start := ask.GetExec().GetStart(); start.GetDebugImage() != "" {
+		image, err := requests.DebugImage(ctx, s, t, start.GetDebugImage())
+		if err != nil {
+			return nil, err
+		}
+		start.DebugImage = image
+	}
 	node := s.Node(t.GetNodeId())
 	if problem := requests.NotReady(node); problem != "" {
 		return nil, refusal.Errorf(refusal.Away, "the task runs on %s, which cannot be reached now: %s", requests.NodeName(node), problem)

@@ -1,0 +1,115 @@
+package requests
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/specs"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// Stacks returns the names of the user's stacks.
+func (u StackUser) Stacks() []string { return u.stacks }
+
+// checkImage returns an error unless the name of an image is that of a stack, or begins with it, such as
+// shop:4 or shop/web:4 for the stack shop.
+func (u StackUser) checkImage(name string) error {
+	if u.StackOfImage(name) != "" {
+		return nil
+	}
+	return u.refuse("whose images have the names STACK and STACK/…, and not image %s", name)
+}
+
+// StackOfImage returns the stack of the user to which an image belongs by its name, or "". The name
+// library/shop is the same as shop, so it belongs to the stack shop, and not to a stack named library.
+func (u StackUser) StackOfImage(name string) string {
+	path, onHub := strings.CutPrefix(specs.ImageRepository(name), specs.DockerHub+"/")
+	stack, rest, _ := strings.Cut(path, "/")
+	if stack == "library" && !strings.Contains(rest, "/") {
+		stack = rest
+	}
+	if !onHub || !slices.Contains(u.stacks, stack) {
+		return ""
+	}
+	return stack
+}
+
+// OwnsImage reports whether the user may list and download a pushed image.
+func (u StackUser) OwnsImage(image *warrenv1.Image) bool {
+	return u.StackOfImage(image.GetMeta().GetId()) != "" && u.MayRun(image)
+}
+
+// MayRun reports whether a pushed image belongs to one of the user's stacks, or to all stacks.
+func (u StackUser) MayRun(image *warrenv1.Image) bool {
+	return image.GetStack() == "" || slices.Contains(u.stacks, image.GetStack())
+}
+
+// isForeignDigest reports whether a digest belongs to pushed images, but only to those of other stacks.
+func (u StackUser) isForeignDigest(s state.Snapshot, digest string) (foreign bool) {
+	same := func(blob *warrenv1.ImageBlob) bool { return blob.GetDigest() == digest }
+	for image := range s.Images() {
+		if image.GetDigest() == digest || slices.ContainsFunc(image.GetBlobs(), same) {
+			if u.MayRun(image) {
+				return false
+			}
+			foreign = true
+		}
+	}
+	return foreign
+}
+
+// foreignImages describes the images of a template that other stacks have pushed. A template can name
+// them only by their digests, because their tags mean nothing outside their stack.
+func (u StackUser) foreignImages(s state.Snapshot, task *warrenv1.TaskSpec) (uses []string) {
+	for _, image := range specs.Images(task) {
+		if digest := digestOf(image); digest != "" && u.isForeignDigest(s, digest) {
+			uses = append(uses, "image "+digest+" of another stack")
+		}
+	}
+	return uses
+}
+
+// ownImages removes the images of other stacks from a list.
+func (u StackUser) ownImages(s state.Snapshot, list *warrenv1.ListImagesResponse) {
+	list.Images = slices.DeleteFunc(list.GetImages(), func(e *warrenv1.ImageEntry) bool { return !u.OwnsImage(e.GetImage()) })
+	list.Stacks = slices.DeleteFunc(list.GetStacks(), func(e *warrenv1.StackImageSpace) bool {
+		return u.checkStack(e.GetStack()) != nil
+	})
+	for _, entry := range list.GetImages() {
+		u.ownImageEntry(s, entry)
+	}
+}
+
+// ownImageEntry removes the services and schedules of other stacks from the entry of an image. Of an
+// image with a name outside the user's stacks, only what a deploy needs remains.
+func (u StackUser) ownImageEntry(s state.Snapshot, e *warrenv1.ImageEntry) {
+	e.Services = slices.DeleteFunc(e.GetServices(), func(name string) bool { return !u.has(s.ServiceByName(name).GetSpec()) })
+	e.Schedules = slices.DeleteFunc(e.GetSchedules(), func(name string) bool { return !u.has(s.Schedule(name).GetSpec()) })
+	if i := e.GetImage(); !u.OwnsImage(i) {
+		e.Image = &warrenv1.Image{Meta: i.GetMeta(), Digest: i.GetDigest(), MediaType: i.GetMediaType(), Platforms: i.GetPlatforms()}
+	}
+}
+
+// ImageSpace returns the total size of the blobs of the pushed images for which `counts` returns true.
+// Layers that several images contain count once.
+func ImageSpace(s state.Snapshot, counts func(*warrenv1.Image) bool) (sum uint64) {
+	seen := map[string]bool{}
+	for image := range s.Images() {
+		if !counts(image) {
+			continue
+		}
+		for _, blob := range image.GetBlobs() {
+			if !seen[blob.GetDigest()] {
+				seen[blob.GetDigest()] = true
+				sum += blob.GetSizeBytes()
+			}
+		}
+	}
+	return sum
+}
+
+// StackImageSpace returns the total size of the images that users of a stack have pushed.
+func StackImageSpace(s state.Snapshot, stack string) uint64 {
+	return ImageSpace(s, func(image *warrenv1.Image) bool { return image.GetStack() == stack })
+}
