@@ -116,8 +116,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	t, known := parse(r)
 	switch {
 	case r.URL.Path == "/v2/" && read: // end-1
-		w.Header().Set("Content-Type", "application/json")
-		_, _ = w.Write([]byte("{}"))
+		err = h.checkLogin(w, r)
 	case r.URL.Path == "/v2/_catalog" && r.Method == http.MethodGet: // not in the specification, but in Docker's registry
 		err = h.catalog(w, r)
 	case !known:
@@ -150,6 +149,16 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err != nil && r.Context().Err() == nil {
 		fail(w, err)
 	}
+}
+
+// checkLogin answers the request of `docker login`. Only a call finds out whether the user still exists.
+func (h *Handler) checkLogin(w http.ResponseWriter, r *http.Request) error {
+	if _, err := h.images.ListImages(r.Context(), &warrenv1.ListImagesRequest{PageSize: 1}); connect.CodeOf(err) == connect.CodeUnauthenticated {
+		return explain(err, codeNameUnknown, codeNameInvalid)
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_, _ = w.Write([]byte("{}")) // the client has gone
+	return nil
 }
 
 // identify returns the caller of a request: the owner of the client certificate, or of the token that serves
