@@ -200,6 +200,7 @@ func (a *agent) openMachine(ctx context.Context) error {
 		Labels:        a.Labels,
 		ReserveCPUs:   a.ReserveCPUs,
 		ReserveMemory: a.ReserveMemory,
+		Folders:       []string{a.DataDir, a.outputDir(), a.volumes.Dir(), a.volumes.NamedDir(), a.RunDir},
 		Engine:        a.runtime.Info,
 		Devices:       a.devices.Count,
 		Ingress:       func() string { return a.ingress.Version() },
@@ -340,7 +341,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 			a.Logger.Warn("changes of the machine's addresses are not reported until the next session", "error", err)
 		}
 	})
-	a.opened.run(ctx, a.facts.WatchDisk)
+	a.opened.run(ctx, a.facts.WatchDisks)
+	a.opened.run(ctx, func(ctx context.Context) { a.facts.WatchRuntime(ctx, a.runtime.Ping) })
 	a.opened.run(ctx, a.runtime.WatchImages)
 	a.opened.run(ctx, func(ctx context.Context) { a.share.Serve(ctx, a.runtime, a.network) })
 	a.opened.run(ctx, func(ctx context.Context) {
@@ -351,9 +353,10 @@ func (a *agent) start(ctx context.Context) (err error) {
 	a.copies = storage.NewCopies(a.runtime, a.tasks.Tasks, a.Logger)
 	a.inside = inside{
 		Meter: usage.New(usage.Sources{
-			Tasks: a.tasks.Tasks, Container: a.runtime.Usage, Disk: a.runtime.DiskUsage,
+			Tasks: a.tasks.Tasks, Container: a.runtime.Usage, Disk: a.facts.DiskUsage,
 			Requests: func() map[string]usage.Requests { return a.ingress.AnsweredRequests() },
 		}),
+		facts: a.facts,
 		Keeper: storage.New(storage.Options{
 			Engine: a.runtime, Tasks: a.tasks.Tasks, Kept: a.copies.Keeps, Retention: a.ImageRetention,
 			DataDir: a.DataDir, OutputDir: a.outputDir(), VolumeDir: a.volumes.Dir(), NamedVolumeDir: a.volumes.NamedDir(), Output: a.output, Logger: a.Logger,
@@ -479,13 +482,6 @@ func Disconnect(ctx context.Context, c Config) (err error) {
 		return fmt.Errorf("take down the overlay network: %w", err)
 	}
 	return nil
-}
-
-// inside implements session.Resources: it measures resource usage and manages the images on this
-// node.
-type inside struct {
-	*usage.Meter
-	*storage.Keeper
 }
 
 // images implements session.Images.

@@ -53,7 +53,8 @@ func outdated(s *warrenv1.TaskStatus) bool {
 	code := s.GetReason().GetCode()
 	unplaced := code == warrenv1.ReasonCode_REASON_CODE_NO_NODE_FITS || code == warrenv1.ReasonCode_REASON_CODE_NOT_PLACEABLE ||
 		code == warrenv1.ReasonCode_REASON_CODE_WAITS_FOR_SERVICE
-	lost := code == warrenv1.ReasonCode_REASON_CODE_NODE_DOWN || code == warrenv1.ReasonCode_REASON_CODE_NODE_REMOVED
+	lost := code == warrenv1.ReasonCode_REASON_CODE_NODE_DOWN || code == warrenv1.ReasonCode_REASON_CODE_NODE_REMOVED ||
+		code == warrenv1.ReasonCode_REASON_CODE_RUNTIME_DOWN
 	return unplaced != (s.GetState() <= warrenv1.TaskState_TASK_STATE_PENDING) || s.GetState() == warrenv1.TaskState_TASK_STATE_LOST && !lost
 }
 

@@ -33,6 +33,8 @@ func Text(r *warrenv1.Reason) string {
 		return hook(r)
 	case warrenv1.ReasonCode_REASON_CODE_NODE_DOWN, warrenv1.ReasonCode_REASON_CODE_NODE_REMOVED:
 		return node(r)
+	case warrenv1.ReasonCode_REASON_CODE_RUNTIME_DOWN:
+		return "could not start, because containerd on node " + r.GetNode().GetNode() + " does not answer"
 	case warrenv1.ReasonCode_REASON_CODE_WAITS_FOR_SERVICE:
 		return dependency(r.GetDependency()) + because(r.GetText())
 	}

@@ -231,13 +231,14 @@ func (w nodeNetwork) ApplyEndpoints(e *warrenv1.Endpoints) {
 	}
 }
 
-func (w nodeNetwork) Status() *warrenv1.OverlayStatus     { return w.n.overlay }
-func (w nodeNetwork) AppliedVersion() uint64              { return w.n.version.Load() }
-func (w nodeNetwork) Applied() <-chan struct{}            { return w.n.applied }
-func (nodeNetwork) SetConnected(bool)                     {}
-func (nodeNetwork) Changed() <-chan struct{}              { return nil }
-func (nodeNetwork) WatchedNodes() []*warrenv1.WatchedNode { return nil }
-func (nodeNetwork) WatchedChanged() <-chan struct{}       { return nil }
+func (w nodeNetwork) Status() *warrenv1.OverlayStatus           { return w.n.overlay }
+func (w nodeNetwork) AppliedVersion() uint64                    { return w.n.version.Load() }
+func (w nodeNetwork) Applied() <-chan struct{}                  { return w.n.applied }
+func (nodeNetwork) SetConnected(bool)                           {}
+func (nodeNetwork) Changed() <-chan struct{}                    { return nil }
+func (nodeNetwork) WatchedNodes() []*warrenv1.WatchedNode       { return nil }
+func (nodeNetwork) UnansweredNodes() []*warrenv1.UnansweredNode { return nil }
+func (nodeNetwork) WatchedChanged() <-chan struct{}             { return nil }
 
 // steadyUsage reports that a machine always uses the same resources.
 type steadyUsage struct{ session.Resources }

@@ -137,6 +137,11 @@ func (m *machine) Disk(context.Context) (*warrenv1.NodeDisk, error) {
 	d := &warrenv1.NodeDisk{
 		TotalBytes: 40 << 30, FreeBytes: 10 << 30, ImageBytes: 100 << 20, Containers: 2, ContainerBytes: 5 << 20, Outputs: 3, OutputBytes: 7 << 20, KeptOutputBytes: 2 << 20, DataBytes: 1 << 20,
 		Images: []*warrenv1.StoredImage{{Names: []string{"docker.io/library/web:1"}, Digest: "sha256:e8", Bytes: 100 << 20, Used: true}},
+		FileSystems: []*warrenv1.NodeFileSystem{
+			{MountPoint: "/", TotalBytes: 20 << 30, FreeBytes: 10 << 30},
+			{MountPoint: "/var", TotalBytes: 40 << 30, FreeBytes: 10 << 30, TotalInodes: 1000, FreeInodes: 800},
+			{MountPoint: "/run", TotalBytes: 100 << 20, FreeBytes: 20 << 20},
+		},
 	}
 	if !m.pruned {
 		d.Images = append(d.Images, unused())

@@ -220,6 +220,9 @@ func (n *network) Applied() <-chan struct{} { return n.applied }
 // WatchedNodes implements session.Network. Simulated nodes do not watch each other.
 func (n *network) WatchedNodes() []*warrenv1.WatchedNode { return nil }
 
+// UnansweredNodes implements session.Network.
+func (n *network) UnansweredNodes() []*warrenv1.UnansweredNode { return nil }
+
 // WatchedChanged implements session.Network.
 func (n *network) WatchedChanged() <-chan struct{} { return nil }
 

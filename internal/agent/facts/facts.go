@@ -35,6 +35,8 @@ type Options struct {
 	// ReserveCPUs (processors) and ReserveMemory (bytes) are not available to tasks.
 	ReserveCPUs   float64
 	ReserveMemory int64
+	// Folders are the folders to which the agent writes. Each may be on a file system of its own.
+	Folders []string
 	// Engine queries the container runtime.
 	Engine func(context.Context) (workload.Engine, error)
 	// Devices returns the number of devices of each kind, such as nvidia.com/gpu: 2.
@@ -54,6 +56,9 @@ type Machine struct {
 	mu        sync.Mutex
 	engine    workload.Engine // the last answer of the runtime
 	addresses []string        // the addresses that Collect has returned last
+	// fileSystems is the last measurement that was worth a report.
+	fileSystems  []*warrenv1.NodeFileSystem
+	runtimeError string // why containerd does not answer
 }
 
 // overlayLinks is the prefix of the names of Warren's own links. Their addresses belong to the
@@ -120,6 +125,7 @@ func (m *Machine) Collect(ctx context.Context) *warrenv1.NodeFacts {
 	engine, addresses := m.engineFacts(ctx), addresses()
 	m.mu.Lock()
 	m.addresses = addresses
+	fileSystems, runtimeError := m.fileSystems, m.runtimeError
 	m.mu.Unlock()
 	return &warrenv1.NodeFacts{
 		Hostname:      m.Hostname,
@@ -145,6 +151,8 @@ func (m *Machine) Collect(ctx context.Context) *warrenv1.NodeFacts {
 		IngressVersion:    m.Ingress(),
 
 		OverdueCertificates: m.Overdue(),
+		FileSystems:         fileSystems,
+		RuntimeError:        runtimeError,
 		Features: []warrenv1.AgentFeature{
 			warrenv1.AgentFeature_AGENT_FEATURE_SECRETS, warrenv1.AgentFeature_AGENT_FEATURE_VOLUMES,
 			warrenv1.AgentFeature_AGENT_FEATURE_CONTAINER_SETTINGS, warrenv1.AgentFeature_AGENT_FEATURE_EXEC,
@@ -157,17 +165,28 @@ func (m *Machine) Collect(ctx context.Context) *warrenv1.NodeFacts {
 	}
 }
 
+// engineFacts returns the current or the last answer of the container runtime. It also measures the file
+// systems if the runtime's folders are new.
 func (m *Machine) engineFacts(ctx context.Context) workload.Engine {
-	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
-	defer cancel()
-	engine, err := m.Engine(ctx)
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	if err != nil {
-		m.Logger.Debug("cannot query the container runtime", "error", err)
-		return m.engine
+	last, down, measured := m.engine, m.runtimeError != "", m.fileSystems != nil
+	m.mu.Unlock()
+	engine := last
+	if !down { // otherwise the session would wait for engineTimeout each time
+		ctx, cancel := context.WithTimeout(ctx, engineTimeout)
+		defer cancel()
+		if answer, err := m.Engine(ctx); err != nil {
+			m.Logger.Debug("cannot query the container runtime", "error", err)
+		} else {
+			engine = answer
+			m.mu.Lock()
+			m.engine = engine
+			m.mu.Unlock()
+		}
 	}
-	m.engine = engine
+	if !measured || !slices.Equal(engine.Folders, last.Folders) {
+		m.updateFileSystems(m.FileSystems(), false)
+	}
 	return engine
 }
 

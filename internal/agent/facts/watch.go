@@ -9,25 +9,11 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/cuemby/warren/internal/times"
 )
 
 // Watch compares the addresses when the kernel has reported no change for the duration `settle`.
 // One change of the network causes many reports, and so does each container that starts or ends.
 const settle = time.Second
-
-// diskInterval is how often the free disk space is measured. The kernel does not report its
-// changes.
-const diskInterval = time.Minute
-
-// WatchDisk makes the channel of Changed readable when the free disk space may have changed, until
-// ctx ends.
-func (m *Machine) WatchDisk(ctx context.Context) {
-	for times.Wait(ctx, diskInterval) {
-		m.Recheck()
-	}
-}
 
 // Watch watches the machine's addresses until ctx ends. After a change, the channel of Changed
 // becomes readable.

@@ -50,6 +50,8 @@ type network struct {
 	names   *names.Server
 	prober  *pathmtu.Prober
 	watcher *watch.Watcher
+	// unanswered is the result of UnansweredNodes. The overlay's lock guards it.
+	unanswered []*warrenv1.UnansweredNode
 	// keepsClients is true if this node exchanges packets of clients with other nodes.
 	keepsClients atomic.Bool
 	// clientError says why the links for these packets could not be created. It is nil if they could.
@@ -510,6 +512,7 @@ func (v *Overlay) startNetwork(ctx context.Context, up *network) error {
 	start("the operator's packet rules", func(ctx context.Context) error { return v.watchUserRules(ctx, up) })
 	start("path MTUs", func(ctx context.Context) error { return v.measurePaths(ctx, up) })
 	start("watched nodes", up.watcher.Run)
+	start("unanswered nodes", func(ctx context.Context) error { return v.watchUnanswered(ctx, up) })
 	start("device", func(ctx context.Context) error {
 		select {
 		case <-up.device.Lost():

@@ -23,7 +23,9 @@ func (r *Runtime) Info(ctx context.Context) (workload.Engine, error) {
 		info.ContainerdVersion = version.Version
 		disk, err := r.findDisk(ctx)
 		info.DiskBytes, info.DiskFreeBytes = disk.total, disk.free
+		info.Folders = disk.roots
 		r.diskFolder.Store(&disk.folder)
+		r.spare.take(disk.folder)
 		return err
 	})
 	if err != nil {
@@ -38,21 +40,11 @@ func (r *Runtime) Ping(ctx context.Context) error {
 	return err
 }
 
-// DiskUsage returns how many bytes of the disk with images and containers are in use, and its size.
-// Both are 0 until Info has found the disk.
-func (r *Runtime) DiskUsage() (used, total uint64) {
-	var fs unix.Statfs_t
-	folder := r.diskFolder.Load()
-	if folder == nil || *folder == "" || unix.Statfs(*folder, &fs) != nil {
-		return 0, 0
-	}
-	return (fs.Blocks - fs.Bavail) * uint64(fs.Bsize), fs.Blocks * uint64(fs.Bsize)
-}
-
 // disk is the file system with the unpacked images and the containers. Its sizes are 0 if they are
 // not known.
 type disk struct {
-	folder      string // containerd's folder on this disk
+	folder      string   // containerd's folder on this disk
+	roots       []string // the folders of the layers as they were downloaded, and of the unpacked ones
 	total, free uint64
 	// hasContent is true if the disk also contains the layers as they were downloaded.
 	hasContent bool
@@ -72,6 +64,7 @@ func (r *Runtime) findDisk(ctx context.Context) (found disk, err error) {
 		if root == "" || unix.Stat(root, &file) != nil || unix.Statfs(root, &fs) != nil {
 			continue
 		}
+		found.roots = append(found.roots, root)
 		if plugin.GetType() == contentType {
 			devices[0] = file.Dev
 			continue

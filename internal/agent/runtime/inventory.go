@@ -302,6 +302,7 @@ func (r *Runtime) label(ctx context.Context, image StoredImage, label, value str
 func (r *Runtime) RemoveImages(ctx context.Context, list []StoredImage, decided time.Time) ([]StoredImage, error) {
 	var removed []StoredImage
 	var failed error
+	r.spare.releaseIfFull()
 	for _, image := range list {
 		gone, err := r.removeImage(ctx, image, decided)
 		if err != nil {

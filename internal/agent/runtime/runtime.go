@@ -109,6 +109,7 @@ type Runtime struct {
 	collector  *collector
 	silence    *log.Entry
 	diskFolder atomic.Pointer[string] // containerd's folder on the disk of images and containers
+	spare      spareRoom
 	// contentFolder is containerd's folder of blobs, or nil until it is known.
 	contentFolder atomic.Pointer[string]
 
@@ -238,6 +239,7 @@ func (r *Runtime) Close() error {
 	r.end()
 	r.confirming.Wait()
 	r.collector.stop()
+	r.spare.release()
 	r.mu.Lock()
 	outputs := r.containers
 	r.containers = make(map[string]*output)

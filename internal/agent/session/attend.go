@@ -13,6 +13,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
@@ -329,7 +330,8 @@ func (s *session) reopen(ctx context.Context) *session {
 }
 
 func (s *session) sendHeartbeat() error {
-	return s.send(&warrenv1.AttendRequest{Message: &warrenv1.AttendRequest_Heartbeat{Heartbeat: &warrenv1.Heartbeat{}}})
+	heartbeat := &warrenv1.Heartbeat{Time: timestamppb.Now()}
+	return s.send(&warrenv1.AttendRequest{Message: &warrenv1.AttendRequest_Heartbeat{Heartbeat: heartbeat}})
 }
 
 // sendWatched reports which nodes this node watches, and which of them are silent. The first report
@@ -339,7 +341,8 @@ func (s *session) sendWatched() error {
 	if !s.watches {
 		return nil
 	}
-	return s.send(&warrenv1.AttendRequest{Message: &warrenv1.AttendRequest_WatchedNodes{WatchedNodes: &warrenv1.WatchedNodes{Nodes: s.Network.WatchedNodes()}}})
+	watched := &warrenv1.WatchedNodes{Nodes: s.Network.WatchedNodes(), Unanswered: s.Network.UnansweredNodes()}
+	return s.send(&warrenv1.AttendRequest{Message: &warrenv1.AttendRequest_WatchedNodes{WatchedNodes: watched}})
 }
 
 // checkManager requires that the manager answers a heartbeat soon, if a watched node is silent. The

@@ -65,6 +65,8 @@ func (n *fakeNetwork) Status() *warrenv1.OverlayStatus {
 	return n.status
 }
 
+func (n *fakeNetwork) UnansweredNodes() []*warrenv1.UnansweredNode { return nil }
+
 func (n *fakeNetwork) WatchedNodes() []*warrenv1.WatchedNode {
 	n.mu.Lock()
 	defer n.mu.Unlock()

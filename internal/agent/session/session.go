@@ -113,6 +113,9 @@ type Network interface {
 	// readable when the list has changed.
 	WatchedNodes() []*warrenv1.WatchedNode
 	WatchedChanged() <-chan struct{}
+	// UnansweredNodes returns the watched nodes that have not answered for many seconds. WatchedChanged
+	// reports changes of this list, too.
+	UnansweredNodes() []*warrenv1.UnansweredNode
 	// Peers returns the state of the connections to the other nodes. Ping pings the nodes with
 	// these addresses.
 	Peers(ctx context.Context) ([]*warrenv1.OverlayPeer, error)

@@ -30,7 +30,7 @@ type Sources struct {
 	Tasks func() []supervisor.TaskInfo
 	// Container returns the usage of a running container.
 	Container func(id string) (runtime.Usage, error)
-	// Disk returns how many bytes of the disk with images and containers are in use, and its size.
+	// Disk returns how many bytes of the fullest file system are in use, and its size.
 	Disk func() (used, total uint64)
 	// Program returns the traffic of a program's network namespace.
 	Program func(pid uint32) (traffic.Traffic, error)

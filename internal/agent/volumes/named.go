@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"cmp"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -327,11 +328,13 @@ func (s *Store) deleteNamed(id string, wanted func() bool) error {
 	if !ok || !wanted() {
 		return nil
 	}
-	dir, err := os.MkdirTemp(s.unfinished, id+"-")
-	if err != nil {
-		return fmt.Errorf("delete volume %s: %w", id, err)
+	// The disk may be full, so nothing is created here.
+	dir := filepath.Join(s.unfinished, id+"-"+rand.Text())
+	err = os.Rename(filepath.Dir(data), dir)
+	if errors.Is(err, unix.ENOSPC) && os.RemoveAll(data) == nil { // even a rename can need space
+		err = os.Rename(filepath.Dir(data), dir)
 	}
-	if err = os.Rename(filepath.Dir(data), filepath.Join(dir, "deleted")); err == nil {
+	if err == nil {
 		// From now on, the volume does not exist any more. Record this first, because deleting many
 		// files can take long.
 		s.record(id, nil, "")

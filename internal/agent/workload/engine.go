@@ -8,4 +8,6 @@ type Engine struct {
 	// DiskBytes and DiskFreeBytes describe the file system with images and containers. They are 0
 	// if containerd does not report its location.
 	DiskBytes, DiskFreeBytes uint64
+	// Folders are the folders in which containerd stores images and containers.
+	Folders []string
 }

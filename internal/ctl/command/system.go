@@ -93,7 +93,8 @@ type SystemDf struct {
 
 // Help returns the text below the usage line.
 func (SystemDf) Help() string {
-	return "The disk is the file system with the images and containers. RECLAIMABLE is the size of unused images, which `warrenctl system prune` removes. " +
+	return "FREE, OF, USED and INODES describe DISK: the fullest of the file systems to which the agent and containerd write. `warrenctl node describe` lists all of them. " +
+		"RECLAIMABLE is the size of unused images, which `warrenctl system prune` removes. " +
 		"CONTAINERS: files that containers wrote. VOLUMES: volumes with a name. OUTPUT: logs of the tasks. OLD OUTPUT: the part of OUTPUT from tasks that do not exist any more, which the node deletes if the disk is almost full. DATA: other files of the agent.\n\n" +
 		"Examples:\n\n    warrenctl system df\n    warrenctl system df --node n1 --images"
 }

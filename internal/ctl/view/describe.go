@@ -128,6 +128,7 @@ func Node(e *warrenv1.NodeEntry, peers []*warrenv1.OverlayPeer, problem string, 
 	p.say("Status", capital(NodeState(n.GetStatus().GetState()))+" since "+when(n.GetStatus().GetSince(), now))
 	p.say("Message", n.GetStatus().GetMessage())
 	p.say("Copy", copyText(n.GetStatus().GetCopy()))
+	p.list("Faults", faultLines(n, now))
 	p.say("Availability", capital(Availability(n.GetSpec().GetAvailability())))
 	p.say("Role", capital(NodeRole(n)))
 	p.say("Ingress", ingressText(e))
@@ -147,9 +148,7 @@ func Node(e *warrenv1.NodeEntry, peers []*warrenv1.OverlayPeer, problem string, 
 			devices = append(devices, fmt.Sprintf("%s: %d, %d reserved", kind, f.GetResources().GetDevices()[kind], e.GetReserved().GetDevices()[kind]))
 		}
 		p.list("Devices", devices)
-		if f.GetDiskBytes() > 0 {
-			p.say("Disk", fmt.Sprintf("%s, %s free", Memory(int64(f.GetDiskBytes())), Memory(int64(f.GetDiskFreeBytes()))))
-		}
+		p.list("Disk", fileSystemLines(f))
 	})
 	p.overlay(e, peers, problem, now)
 	p.under("Machine", func() {

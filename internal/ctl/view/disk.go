@@ -8,22 +8,30 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/ctl/output"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// Disks returns the table of `system df`, with a row for each node.
+// Disks returns the table of `system df`, with a row for each node. It shows the node's fullest file
+// system.
 func Disks(nodes []*warrenv1.GetDiskUsageResponse, volumes []*warrenv1.VolumeEntry) *output.Table {
 	t := &output.Table{Columns: []output.Column{
 		{Title: "NODE", Key: "Node"}, {Title: "FREE", Key: "Free"}, {Title: "OF", Key: "Total"}, {Title: "USED", Key: "Used"},
 		{Title: "IMAGES", Key: "Images"}, {Title: "RECLAIMABLE", Key: "Reclaimable"}, {Title: "CONTAINERS", Key: "Containers"},
-		{Title: "VOLUMES", Key: "Volumes"}, {Title: "OUTPUT", Key: "Output"}, {Title: "OLD OUTPUT", Key: "OldOutput"}, {Title: "DATA", Key: "Data"}, {Title: "PROBLEM", Key: "Problem", Elastic: true, Wide: true},
+		{Title: "VOLUMES", Key: "Volumes"}, {Title: "OUTPUT", Key: "Output"}, {Title: "OLD OUTPUT", Key: "OldOutput"}, {Title: "DATA", Key: "Data"},
+		{Title: "INODES", Key: "Inodes"}, {Title: "DISK", Key: "Disk", Elastic: true}, {Title: "PROBLEM", Key: "Problem", Elastic: true, Wide: true},
 	}}
 	for _, n := range nodes {
 		row := output.Row{ID: n.GetNodeId(), Name: n.GetHostname(), Object: n, Cells: make([]output.Cell, len(t.Columns))}
 		row.Cells[0] = cell(nodeName(n.GetHostname(), n.GetNodeId()))
 		if d := n.GetDisk(); d != nil {
-			row.Cells[1], row.Cells[2] = size(d.GetFreeBytes()), size(d.GetTotalBytes())
-			row.Cells[3] = share(float64(d.GetTotalBytes()-min(d.GetFreeBytes(), d.GetTotalBytes())), float64(d.GetTotalBytes()))
+			fs := specs.Fullest(d.GetFileSystems(), specs.UsedPercent)
+			if fs == nil { // from an older agent
+				fs = &warrenv1.NodeFileSystem{TotalBytes: d.GetTotalBytes(), FreeBytes: d.GetFreeBytes()}
+			}
+			row.Cells[1], row.Cells[2] = size(fs.GetFreeBytes()), size(fs.GetTotalBytes())
+			row.Cells[3] = usedShare(fs.GetFreeBytes(), fs.GetTotalBytes())
+			row.Cells[11], row.Cells[12] = usedShare(fs.GetFreeInodes(), fs.GetTotalInodes()), cell(fs.GetMountPoint())
 			row.Cells[4] = output.Cell{Text: fmt.Sprintf("%s (%d)", Memory(int64(d.GetImageBytes())), len(d.GetImages()))}
 			row.Cells[5] = size(d.GetReclaimableImageBytes())
 			row.Cells[6] = output.Cell{Text: fmt.Sprintf("%s (%d)", Memory(int64(d.GetContainerBytes())), d.GetContainers())}
@@ -31,11 +39,30 @@ func Disks(nodes []*warrenv1.GetDiskUsageResponse, volumes []*warrenv1.VolumeEnt
 			row.Cells[8], row.Cells[9], row.Cells[10] = size(d.GetOutputBytes()), size(d.GetKeptOutputBytes()), size(d.GetDataBytes())
 		}
 		if n.GetError() != "" {
-			row.Cells[11] = output.Cell{Text: n.GetError(), Colour: output.Bad}
+			row.Cells[13] = output.Cell{Text: n.GetError(), Colour: output.Bad}
 		}
 		t.Rows = append(t.Rows, row)
 	}
 	return t
+}
+
+func usedShare(free, total uint64) output.Cell {
+	return share(float64(total-min(free, total)), float64(total))
+}
+
+// fileSystemLines returns a line for each file system of a node.
+func fileSystemLines(facts *warrenv1.NodeFacts) (lines []string) {
+	for _, fs := range specs.FileSystems(facts) {
+		line := fmt.Sprintf("%s, %s free", Memory(int64(fs.GetTotalBytes())), Memory(int64(fs.GetFreeBytes())))
+		if fs.GetMountPoint() != "" {
+			line = fs.GetMountPoint() + ": " + line
+		}
+		if fs.GetTotalInodes() > 0 {
+			line += fmt.Sprintf(", %.0f%% of the inodes used", specs.InodesPercent(fs))
+		}
+		lines = append(lines, line)
+	}
+	return lines
 }
 
 // volumesOn returns the size of the volumes that a node stores, with their number.

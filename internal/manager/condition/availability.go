@@ -122,7 +122,7 @@ func (v *survey) ends() bool { return specs.IsJob(v.service.GetSpec()) || v.prog
 
 // works reports whether a task does its work. A program that is meant to end need not serve.
 func (v *survey) works(t *warrenv1.Task) bool {
-	return (slot.Serving(t) || v.ends() && slot.Running(t)) && !isDown(v.Node(t.GetNodeId()))
+	return (slot.Serving(t) || v.ends() && slot.Running(t)) && !isDown(v.Node(t.GetNodeId())) && !v.cutOff(t)
 }
 
 func (v *survey) addWorking(in *slot.Slot, t *warrenv1.Task) {
@@ -228,6 +228,8 @@ func (s Judge) taskFailingSince(t *warrenv1.Task) (since time.Time, worked bool)
 	switch state := status.GetState(); {
 	case isDown(node) && !lifecycle.Ended(state):
 		return node.GetStatus().GetSince().AsTime(), true
+	case s.cutOff(t):
+		return s.overlayFault(t).GetSince().AsTime(), true
 	case !lifecycle.Wanted(t) && !EndedByItself(state):
 		return t.GetMeta().GetUpdatedAt().AsTime(), true
 	}

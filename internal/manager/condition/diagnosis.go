@@ -45,6 +45,8 @@ func (s Judge) diagnose(t *warrenv1.Task) (c cause, wrong bool) {
 		return s.exitedCause(t), true
 	case killedChild(t, s.now) != nil:
 		return s.lostProcess(t, killedChild(t, s.now)), true
+	case s.overlayFault(t) != nil:
+		return s.unreachable(t)
 	case slot.Serving(t):
 		if last := lastExit(t); status.GetExit().GetOomKilled() && s.now.Sub(last.GetAt().AsTime()) < loopTime {
 			c = s.exitedCause(t)
@@ -136,6 +138,9 @@ func (s Judge) nodeAway(t *warrenv1.Task) (c cause, away bool) {
 
 // startingCause returns why a task that has a node does not run yet.
 func (s Judge) startingCause(t *warrenv1.Task) cause {
+	if c, down := s.runtimeDown(t); down {
+		return c
+	}
 	status := t.GetStatus()
 	why := reason.Of(status)
 	switch {

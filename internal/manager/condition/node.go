@@ -132,6 +132,7 @@ func (s Judge) machineCauses(n *warrenv1.Node) causes {
 			remedy: "on the copy, run `warrenctl cluster leave --agent` and then `warrenctl cluster join`, which makes it a node of its own; or switch it off",
 		})
 	}
+	s.faultCauses(&all, n)
 	if problem := n.GetNetwork().GetProblem(); problem != "" {
 		all.add(cause{rank: surroundings, state: Degraded, key: "subnet", message: "has no subnet of the overlay: " + problem})
 	}

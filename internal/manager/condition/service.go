@@ -411,6 +411,7 @@ func EndedByItself(state warrenv1.TaskState) bool {
 // endpointCauses adds the problems of the service's virtual address and published ports. For
 // example, another program on a node may use a published port.
 func (s Judge) endpointCauses(all *causes, service *warrenv1.Service) {
+	s.entranceCauses(all, service)
 	for _, problem := range service.GetEndpoint().GetProblems() {
 		all.add(cause{rank: surroundings, key: problem, message: problem})
 	}

@@ -105,6 +105,7 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	group.Go(func() error { return l.watchState(feed) })
 	group.Go(func() error { return l.nodeWriter.run(ctx) })
 	group.Go(l.planCopies)
+	group.Go(l.watchFaults)
 	group.Go(func() error { return l.markMissingNodes(snapshot.Cluster()) })
 	d.setLeadership(l)
 	err := group.Wait()

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -77,6 +78,10 @@ type leadership struct {
 	keeps        map[string][]*warrenv1.KeepImage    // by node; nil until the first plan
 	upcoming     map[string][]string                 // by node: the images of tasks that wait
 	copiesDue    chan struct{}                       // readable if the nodes may have to keep other images
+	faultsDue    chan struct{}                       // readable if the faults of overlays or clocks may have changed
+	// unreachable is the list Endpoints.unreachable_nodes. Only watchState replaces it.
+	unreachable atomic.Pointer[[]string]
+	wrongClock  bool // a warning about this manager's clock was logged; only watchFaults uses it
 }
 
 func newLeadership(ctx context.Context, s state.Snapshot, d *Dispatcher) *leadership {
@@ -85,8 +90,9 @@ func newLeadership(ctx context.Context, s state.Snapshot, d *Dispatcher) *leader
 		nodeWriter: newNodeWriter(d.store, d.proposer, d.logger), senders: turns.New(sendersAtOnce), requests: d.requests,
 		began: time.Now(), asked: map[string]struct{}{}, answered: map[string]struct{}{},
 		sessions: map[string]*session{}, audience: audience{}, needed: neededBy{}, peers: encodedPeers{nodes: map[string]encodedPeer{}}, formerly: map[string][]string{}, expected: map[string]chan struct{}{}, disconnected: map[string]time.Time{}, volumes: newVolumeReports(), kept: keptOutput{}, held: heldImages{},
-		missing: map[string][]*warrenv1.MissingImage{}, copiesDue: make(chan struct{}, 1),
+		missing: map[string][]*warrenv1.MissingImage{}, copiesDue: make(chan struct{}, 1), faultsDue: make(chan struct{}, 1),
 	}
+	l.updateUnreachable(s)
 	l.withdrawals = &withdrawals{leadership: l, tasks: map[string]*withdrawal{}}
 	l.indexServices(s)
 	for n := range s.Nodes() {
@@ -252,6 +258,7 @@ func (l *leadership) receive(s *session, w messageStream, volumes bool) {
 		}
 		switch m := m.GetMessage().(type) {
 		case *warrenv1.AttendRequest_Heartbeat:
+			l.receiveClock(s, m.Heartbeat)
 			if !s.answerHeartbeat() {
 				l.endSession(s, rpc.NewError(connect.CodeUnavailable, errAgentTooSlow), nodeUnknown(time.Now(), errAgentTooSlow.Error()))
 				return
@@ -321,6 +328,7 @@ func (l *leadership) watchState(feed *state.Feed) error {
 		}
 		if batch.Reset {
 			l.indexServices(batch.Snapshot)
+			l.updateUnreachable(batch.Snapshot)
 			l.forEachSession(func(s *session) {
 				s.markAllTasks()
 				s.markDirectory()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/netconfig"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -26,6 +27,7 @@ type networkChanges struct {
 	services, tasks        map[string]struct{}
 	joined                 map[string]struct{} // groups of nodes: see audience
 	regrouped              bool                // the node may have to join other groups
+	reach                  bool                // which nodes the node can reach: see markReachChange
 }
 
 func allNetworkChanges() networkChanges {
@@ -41,6 +43,7 @@ func (n *networkChanges) add(more networkChanges) {
 	n.tasks = union(n.tasks, more.tasks)
 	n.joined = union(n.joined, more.joined)
 	n.regrouped = n.regrouped || more.regrouped
+	n.reach = n.reach || more.reach
 }
 
 // union adds the ids to the set and returns the set. If `set` is nil, union creates it.
@@ -91,6 +94,7 @@ func (l *leadership) markNetworkChange(now state.Snapshot, c state.Change) {
 		if after == nil {
 			l.peers.remove(id)
 		}
+		l.markReachChange(now, id, before, after)
 	case *warrenv1.Service:
 		before, _ := c.Before.(*warrenv1.Service)
 		after, _ := c.After.(*warrenv1.Service)
@@ -197,8 +201,12 @@ func (s *session) sendNetwork(w messageStream, now state.Snapshot, n networkChan
 			}
 		}
 	}
-	if n.allEndpoints || len(n.services) > 0 || len(n.tasks) > 0 || len(n.joined) > 0 {
+	if n.allEndpoints || len(n.services) > 0 || len(n.tasks) > 0 || len(n.joined) > 0 || n.reach {
 		for piece := range endpointMessages(now, s.node, s.groups, s.leadership.newServices(now, s.groups, n), n) {
+			if !piece.GetMore() {
+				piece.UnreachableNodes = *s.leadership.unreachable.Load()
+				piece.Isolated = specs.Fault(self, specs.OverlayFault).GetIsolated()
+			}
 			if err := w.Send(&warrenv1.AttendResponse{Message: &warrenv1.AttendResponse_Endpoints{Endpoints: piece}}); err != nil {
 				return err
 			}

@@ -259,6 +259,7 @@ func decideNode(s state.Snapshot, id string, e *nodeUpdate, now time.Time) *stat
 		}
 		forgetCopyAt(transaction, s, e.addr)
 		status := &warrenv1.NodeStatus{State: e.state, Since: timestamppb.New(now), Addr: e.addr}
+		status.Faults = withFactsFaults(nil, e.facts, now)
 		e.applyTo(status)
 		created := &warrenv1.Node{
 			Meta:   &warrenv1.Meta{Id: id},
@@ -290,7 +291,9 @@ func decideNode(s state.Snapshot, id string, e *nodeUpdate, now time.Time) *stat
 		})
 		return transaction
 	}
-	if ready && was && received == node.GetStatus().GetReceived() && copyRecorded(node.GetStatus(), e.duplicate) && (e.addr == "" || e.addr == node.GetStatus().GetAddr()) && e.recordedIn(node.GetStatus()) && (e.facts == nil || proto.Equal(e.facts, node.GetFacts())) &&
+	faults := withFactsFaults(node.GetStatus().GetFaults(), cmp.Or(e.facts, node.GetFacts()), now)
+	if ready && was && equalFaults(faults, node.GetStatus().GetFaults()) &&
+		received == node.GetStatus().GetReceived() && copyRecorded(node.GetStatus(), e.duplicate) && (e.addr == "" || e.addr == node.GetStatus().GetAddr()) && e.recordedIn(node.GetStatus()) && (e.facts == nil || proto.Equal(e.facts, node.GetFacts())) &&
 		(e.overlay == nil || proto.Equal(e.overlay, node.GetStatus().GetOverlay())) {
 		return nil
 	}
@@ -301,7 +304,7 @@ func decideNode(s state.Snapshot, id string, e *nodeUpdate, now time.Time) *stat
 		if n.Status == nil {
 			n.Status = &warrenv1.NodeStatus{}
 		}
-		n.Status.Received = received
+		n.Status.Received, n.Status.Faults = received, faults
 		if e.addr != "" {
 			n.Status.Addr = e.addr
 			if e.addr == n.Status.GetCopy().GetAddr() {

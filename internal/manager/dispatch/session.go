@@ -42,6 +42,10 @@ type session struct {
 	// watched contains the nodes that this node watches, and whether they are silent. It is nil if the
 	// agent has not reported them. The leadership's lock guards this field.
 	watched map[string]bool
+	// unanswered is the same as in watchReport, and `clock` measures the node's clock. The leadership's
+	// lock guards both fields.
+	unanswered map[string]bool
+	clock      clockMeter
 	// groups are those to which the node belongs: see audience. Only the sender uses this field.
 	groups map[string]struct{}
 	// volumes is the latest report about the node's volumes, or nil before the first one. The

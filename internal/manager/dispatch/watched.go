@@ -36,6 +36,11 @@ const (
 func (l *leadership) receiveWatched(s *session, m *warrenv1.WatchedNodes) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	s.unanswered = make(map[string]bool, len(m.GetUnanswered()))
+	for _, n := range m.GetUnanswered() {
+		s.unanswered[n.GetNodeId()] = n.GetNoSession()
+	}
+	l.markFaults()
 	before, some := s.watched, false
 	s.watched = make(map[string]bool, len(m.GetNodes()))
 	for _, n := range m.GetNodes() {

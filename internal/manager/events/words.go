@@ -174,6 +174,7 @@ func (w *recorder) node(before, n *warrenv1.Node, removed bool) {
 			w.nodeLossWaits(n)
 		}
 	}
+	w.nodeFaults(before, n)
 	if before == nil || proto.Equal(n.GetSpec(), before.GetSpec()) {
 		return
 	}

@@ -11,4 +11,7 @@
 // only disconnected stops the task when it reconnects. A task that waits (wait.go) keeps its state,
 // but receives no connections. The node's agent continues to run the task and reports its next
 // status.
+//
+// A task is also marked as lost if it cannot start, because containerd on its node does not answer
+// (stuck.go).
 package liveness

@@ -22,7 +22,7 @@ import (
 
 var declaration = loop.Declaration{
 	Name:    "liveness",
-	Decides: "which nodes are down, and whether their tasks are lost or wait for them",
+	Decides: "which nodes are down, and whether their tasks are lost or wait for them; which tasks move because containerd does not answer",
 	Inputs:  []statev1.Table{statev1.Table_TABLE_CLUSTER, statev1.Table_TABLE_NODE, statev1.Table_TABLE_TASK, statev1.Table_TABLE_SERVICE},
 	Outputs: []loop.Output{
 		// The loop marks the node as down. If the time of the node's status is in the future, the
@@ -99,7 +99,7 @@ func affected(s state.Snapshot, c state.Change) iter.Seq[string] {
 		case *warrenv1.Node:
 			yield(o.GetMeta().GetId())
 		case *warrenv1.Task:
-			if c.After != nil && onLostNode(s, o) {
+			if c.After != nil && (onLostNode(s, o) || stuck(s, o)) {
 				yield(o.GetNodeId())
 			}
 		case *warrenv1.Service:
@@ -140,7 +140,7 @@ func decide(s state.Snapshot, nodeID string, now, leading time.Time) (*state.Tra
 	if n.GetStatus().GetState() != warrenv1.NodeState_NODE_STATE_DOWN {
 		grace, waiting := graceOf(n, s.Cluster().GetSpec(), s.NodeCount())
 		if !waiting {
-			return transaction, forgetCopy(transaction, n, now)
+			return transaction, times.Earlier(forgetCopy(transaction, n, now), moveStuck(s, n, transaction, now))
 		}
 		if since.After(now) {
 			// The time of the status is in the future, because the clock of the manager that wrote

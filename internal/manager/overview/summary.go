@@ -15,16 +15,11 @@ import (
 )
 
 func summarizeNode(j condition.Judge, n *warrenv1.Node) *warrenv1.NodeSummary {
-	disk := uint32(0)
-	if total := n.GetFacts().GetDiskBytes(); total > 0 {
-		const percent = 100
-		disk = uint32(percent - n.GetFacts().GetDiskFreeBytes()*percent/total) //nolint:gosec // at most 100
-	}
 	return &warrenv1.NodeSummary{
 		Id: n.GetMeta().GetId(), Hostname: n.GetFacts().GetHostname(), State: n.GetStatus().GetState(), Since: n.GetStatus().GetSince(),
 		Availability: n.GetSpec().GetAvailability(), Manager: n.GetManager(), Addr: n.GetStatus().GetAddr(), AgentVersion: version.Display(n.GetFacts().GetAgentVersion()),
 		NanoCpus: n.GetFacts().GetResources().GetNanoCpus(), MemoryBytes: n.GetFacts().GetResources().GetMemoryBytes(),
-		DiskPercent: disk, Condition: j.OfNode(n),
+		DiskPercent: specs.DiskPercent(n.GetFacts()), Condition: j.OfNode(n),
 	}
 }
 

@@ -1,9 +1,13 @@
 package scheduler
 
-import "time"
+import (
+	"maps"
+	"slices"
+	"time"
+)
 
 // candidates finds the nodes that fit the tasks of a group, the best node first. Nodes that the
-// group avoids because of recent failures come last.
+// group avoids because of faults or recent failures come last.
 type candidates struct {
 	view  *view
 	group *group
@@ -71,7 +75,12 @@ func (v *view) allCandidates(g *group, home *node, now time.Time) *candidates {
 		return c
 	}
 	for id := range g.service.failures {
-		if n := v.nodes[id]; n != nil && n.open && g.avoids(n, now) {
+		if n := v.nodes[id]; n != nil && n.open && !v.faulty.has(n) && g.avoids(n, now) {
+			c.avoided = append(c.avoided, n)
+		}
+	}
+	for n := range v.faulty {
+		if g.avoids(n, now) {
 			c.avoided = append(c.avoided, n)
 		}
 	}
@@ -169,11 +178,23 @@ func (b *branch) heapify() {
 // take returns the best node, or nil if no more nodes fit.
 func (c *candidates) take() *node {
 	n := c.from(c.root)
-	if n == nil && len(c.avoided) > 0 {
-		c.root, c.avoided = c.build(false, c.avoided), nil
+	for n == nil && len(c.avoided) > 0 {
+		c.root = c.build(false, c.takeLeastAvoided())
 		n = c.from(c.root)
 	}
 	return n
+}
+
+// takeLeastAvoided removes the nodes with the smallest penalty from c.avoided, and returns them.
+func (c *candidates) takeLeastAvoided() []*node {
+	byPenalty := map[penalty][]*node{}
+	for _, n := range c.avoided {
+		p := c.group.penalty(n, c.now)
+		byPenalty[p] = append(byPenalty[p], n)
+	}
+	least := slices.Min(slices.Collect(maps.Keys(byPenalty)))
+	c.avoided = slices.DeleteFunc(c.avoided, func(n *node) bool { return c.group.penalty(n, c.now) == least })
+	return byPenalty[least]
 }
 
 // from returns the best node of the branch b. The node, and the branches that contain it, remain at

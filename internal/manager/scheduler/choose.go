@@ -205,9 +205,11 @@ func (v *view) placeGroup(g *group, some []*node, now time.Time, room func() boo
 }
 
 // nodesDiffer reports whether each replacement in g needs its own search for a node. This is
-// necessary if the replacements may fit on different nodes, or if tasks have failed on some nodes,
-// because nodes then differ in more than their number of tasks.
-func (g *group) nodesDiffer() bool { return g.excludesReplaced() || len(g.service.failures) > 0 }
+// necessary if the replacements may fit on different nodes, or if some nodes have faults or failed
+// tasks, because nodes then differ in more than their number of tasks.
+func (g *group) nodesDiffer() bool {
+	return g.excludesReplaced() || len(g.service.failures) > 0 || len(g.service.view.faulty) > 0
+}
 
 // placeBesideReplaced handles waiting tasks for which no other node has room. It places each task
 // on the node of the task that it replaces, if the new task fits there. Such a node may have no

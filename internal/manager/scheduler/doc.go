@@ -11,7 +11,7 @@
 //   - slots.go excludes tasks that are being replaced from the counts.
 //   - held.go places tasks that start only after the tasks that they replace have ended.
 //   - order.go and topology.go find the least used nodes without a check of every node.
-//   - failures.go finds the nodes that are chosen last, because tasks failed there.
+//   - failures.go finds the nodes that are chosen last, because of faults or failed tasks.
 //   - spare.go finds the room that jobs leave free for updates of services.
 //   - volumes.go finds the home of a task: the node that has the data of its volumes.
 //

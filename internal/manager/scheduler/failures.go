@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -78,23 +80,55 @@ func (t nodeFailures) rejects(revision uint64, now time.Time) bool {
 	return t.revision == revision && !t.rejected.IsZero() && now.Sub(t.rejected) < failureWindow
 }
 
-// avoids reports whether the scheduler chooses n for g's tasks only if they fit on no other node.
-func (g *group) avoids(n *node, now time.Time) bool {
-	if g.service.failures == nil {
-		return false
+// penalty is the sum of the reasons to avoid a node. Nodes with a smaller penalty are chosen first.
+type penalty int
+
+const (
+	minorFault   penalty = 1 << iota // tasks probably work: a disk is almost full, or the clock is wrong
+	failedThere                      // tasks of the service have failed on the node
+	overlayFault                     // tasks start, but other nodes cannot reach them
+	startFault                       // no task can start
+)
+
+// penalty returns the penalty of n for g's tasks.
+func (g *group) penalty(n *node, now time.Time) (p penalty) {
+	if t, some := g.service.failures[n.id]; some && (t.failsOften(now) || t.rejects(g.revision, now)) {
+		p = failedThere
 	}
-	t, some := g.service.failures[n.id]
-	return some && (t.failsOften(now) || t.rejects(g.revision, now))
+	for _, f := range n.object.GetStatus().GetFaults() {
+		p |= g.faultPenalty(f)
+	}
+	return p
 }
+
+func (g *group) faultPenalty(f *warrenv1.NodeFault) penalty {
+	switch kind := f.GetKind(); {
+	case kind == specs.RuntimeFault, kind == specs.ReadOnlyFault:
+		return startFault
+	case kind != specs.OverlayFault:
+		return minorFault
+	case g.overlay:
+		return overlayFault
+	}
+	return 0
+}
+
+// avoids reports whether the scheduler chooses n for g's tasks only if they fit on no other node.
+func (g *group) avoids(n *node, now time.Time) bool { return g.penalty(n, now) > 0 }
 
 // lastResort returns why the scheduler would have preferred another node to n, or an empty string
 // if n was not chosen as the last resort.
 func (g *group) lastResort(n *node, now time.Time) string {
-	if !g.avoids(n, now) {
-		return ""
-	}
-	if g.service.failures[n.id].rejects(g.revision, now) {
+	switch failures := g.service.failures[n.id]; {
+	case failures.rejects(g.revision, now):
 		return fmt.Sprintf("no other node fits than %s, which could not start the last task", n.name())
+	case failures.failsOften(now):
+		return fmt.Sprintf("no other node fits than %s, where the service failed %d times within %d minutes", n.name(), maxFailures, int(failureWindow.Minutes()))
 	}
-	return fmt.Sprintf("no other node fits than %s, where the service failed %d times within %d minutes", n.name(), maxFailures, int(failureWindow.Minutes()))
+	for _, f := range n.object.GetStatus().GetFaults() {
+		if g.faultPenalty(f) > 0 {
+			return fmt.Sprintf("no better node fits than %s: %s", n.name(), reason.Fault(f, specs.FileSystemOf(n.object, f)))
+		}
+	}
+	return ""
 }

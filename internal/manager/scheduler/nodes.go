@@ -16,6 +16,9 @@ func (v *view) setNode(before, after *warrenv1.Node) {
 	n := v.node(cmp.Or(after, before).GetMeta().GetId())
 	n.object, n.open = after, after != nil && placement.Open(after)
 	n.capacity, n.overlayVerdict = amountOf(after.GetFacts().GetResources()), checkOverlay(after)
+	if v.faulty.remove(n); n.open && len(after.GetStatus().GetFaults()) > 0 {
+		v.faulty.add(n)
+	}
 	labelled := false // whether the labels have changed
 	if before == nil || after == nil {
 		v.order, v.topologies = nil, nil

@@ -57,6 +57,8 @@ type view struct {
 	spare *spare
 	// keptFree contains the nodes that have refused a task of a job because of this room.
 	keptFree set[*node]
+	// faulty contains the nodes that accept new tasks, but have faults.
+	faulty set[*node]
 
 	// placed and reasons are the results of the current decision.
 	placed  []choice
@@ -186,6 +188,7 @@ func newView() *view {
 		better:     set[*node]{},
 		boundNodes: set[*node]{},
 		keptFree:   set[*node]{},
+		faulty:     set[*node]{},
 	}
 }
 
@@ -278,3 +281,8 @@ type set[T comparable] map[T]struct{}
 
 func (s set[T]) add(x T)    { s[x] = struct{}{} }
 func (s set[T]) remove(x T) { delete(s, x) }
+
+func (s set[T]) has(x T) bool {
+	_, has := s[x]
+	return has
+}

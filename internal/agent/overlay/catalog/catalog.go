@@ -20,6 +20,7 @@ type Catalog struct {
 	subnet   netip.Prefix     // the subnet of this node
 	ipv6     netip.Prefix     // the cluster's IPv6 range; the zero Prefix if this node has no IPv6
 	incoming *fullSet         // nil, except while a full set is being received in parts
+	reach    reach
 
 	// withdrawn contains the ids of this node's tasks for which Withdraw was called before Adopt or
 	// Attach. Adopt ignores these tasks, because they must not receive new connections.
@@ -118,7 +119,7 @@ func (c *Catalog) Clear() {
 	c.subnet, c.ipv6, c.withdrawn = netip.Prefix{}, netip.Prefix{}, map[string]struct{}{}
 	c.byName, c.byAddr, c.byVIP = map[string]map[*service]struct{}{}, map[netip.Addr]string{}, map[netip.Addr]*service{}
 	c.taken, c.hostnames = map[specs.NodePort]struct{}{}, map[string]string{}
-	c.ports, c.portsChanged = nil, true
+	c.ports, c.portsChanged, c.reach = nil, true, reach{}
 	c.clearChanges()
 	c.clearUnrecorded()
 }
@@ -174,6 +175,7 @@ func (c *Catalog) Apply(e *warrenv1.Endpoints) {
 		return
 	}
 	c.version = e.GetVersion()
+	c.setReach(e)
 	if c.incoming == nil {
 		return
 	}

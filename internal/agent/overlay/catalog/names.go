@@ -27,7 +27,7 @@ func (c *Catalog) Services(name string, asker netip.Addr) []names.Service {
 
 func (c *Catalog) describe(s *service) names.Service {
 	found := names.Service{Name: s.endpoint.GetServiceName(), VIP: s.vip(), IPv6: c.ipv6}
-	for _, part := range append(c.shares(s), share{tasks: c.starting(s)}) {
+	for _, part := range append(s.shares(c.namedTasks(s)), share{tasks: c.starting(s)}) {
 		for _, t := range part.tasks {
 			found.Tasks = append(found.Tasks, names.Task{Slot: t.slot(), Name: c.taskName(t), Addr: t.addr})
 			if !t.acceptsIPv6() {

@@ -13,13 +13,7 @@ import (
 // no serving tasks, its percentage is divided among the other listed revisions. A revision with 0
 // percent receives connections only if no other listed revision has serving tasks. A revision that
 // is not listed receives connections only if no listed revision has serving tasks.
-func (c *Catalog) shares(s *service) []share {
-	var all []*task
-	for _, t := range s.tasks {
-		if c.ownsAddr(t) && t.serving() {
-			all = append(all, t)
-		}
-	}
+func (s *service) shares(all []*task) []share {
 	if len(s.endpoint.GetShares()) == 0 {
 		return []share{{1, all}}
 	}
@@ -87,7 +81,7 @@ func (s share) addrs() []netip.Addr {
 // rules. It adds the tasks that receive the connections, the ports on which some of these tasks do
 // not listen, and the ports of tasks that differ from the targets of the published ports.
 func (c *Catalog) setEndpoints(s *service, balanced *traffic.Service) {
-	parts := c.shares(s)
+	parts := s.shares(c.targets(s))
 	starting := c.starting(s)
 	balanced.Starting = share{tasks: starting}.addrs()
 	for _, t := range starting {

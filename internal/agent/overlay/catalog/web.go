@@ -86,7 +86,7 @@ func (c *Catalog) wakeWeb() {
 func (c *Catalog) webService(s *service) *warrenv1.WebService {
 	web := &warrenv1.WebService{ServiceId: s.id, ServiceName: s.endpoint.GetServiceName(), Routes: s.endpoint.GetRoutes()}
 	web.Compared = s.endpoint.GetCompared()
-	for _, part := range c.shares(s) {
+	for _, part := range s.shares(c.targets(s)) {
 		if len(part.tasks) == 0 {
 			continue
 		}

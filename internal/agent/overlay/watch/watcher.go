@@ -102,6 +102,20 @@ func (w *Watcher) Statuses() []Status {
 	return w.statuses
 }
 
+// Unanswered returns the nodes that have not answered for many seconds, by id, and for how long. It
+// includes nodes that have never answered.
+func (w *Watcher) Unanswered() map[string]time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	nodes := map[string]time.Duration{}
+	for node, window := range w.nodes {
+		if window.unanswered() {
+			nodes[node.ID] = window.waited
+		}
+	}
+	return nodes
+}
+
 // Run watches the nodes until ctx ends.
 func (w *Watcher) Run(ctx context.Context) error {
 	timer := time.NewTimer(interval)

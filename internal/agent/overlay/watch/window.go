@@ -19,6 +19,12 @@ const (
 	// requests in a row fail with a probability of 0.004 %.
 	silentAfter = 700 * time.Millisecond
 	minRequests = 10
+
+	// A node is unanswered after a much longer silence, which a restart of WireGuard or a new key does
+	// not cause: WireGuard repeats a handshake after 5 s. A node that has never answered gets more
+	// time, because it may not know this node yet.
+	unansweredAfter      = 8 * time.Second
+	firstUnansweredAfter = 30 * time.Second
 )
 
 // window is what this node knows about a node that it watches. The zero value describes a node that
@@ -31,6 +37,8 @@ type window struct {
 	requests int           // how many requests were sent since the last answer
 	pause    time.Duration // how long ago the last request was sent
 	silent   bool
+	// waited is like `silence`, but also correct if requests are rare.
+	waited time.Duration
 }
 
 // answer records that the node has answered.
@@ -43,6 +51,7 @@ func (w *window) advance(elapsed time.Duration) (due bool) {
 	if w.requests > 0 {
 		// If much more time has passed than planned, this node was paused.
 		w.silence += min(elapsed, interval)
+		w.waited += min(elapsed, max(w.next(), interval))
 	}
 	w.silent = w.answered && w.silence >= silentAfter && w.requests >= minRequests
 	return w.pause >= w.next()-hurriedInterval/2 // timers are not exact
@@ -61,4 +70,9 @@ func (w *window) next() time.Duration {
 		return hurriedInterval
 	}
 	return interval
+}
+
+// unanswered reports whether the node has not answered for so long that the overlay may be broken.
+func (w *window) unanswered() bool {
+	return w.answered && w.waited >= unansweredAfter || w.waited >= firstUnansweredAfter
 }

@@ -102,3 +102,26 @@ func TestPauseOfWatcherDoesNotCount(t *testing.T) {
 		}
 	}
 }
+
+func TestTimeUntilNodeIsUnanswered(t *testing.T) {
+	for answers, want := range map[int]time.Duration{0: firstUnansweredAfter, 10: unansweredAfter} {
+		o := observed{random: rand.New(rand.NewPCG(5, 5))}
+		for range answers {
+			o.step(interval, 0, false)
+		}
+		took := time.Duration(0)
+		for next := o.window.next(); !o.window.unanswered(); next = o.step(next, 0, true) {
+			took += next
+		}
+		if took < want || took > want+2*time.Second {
+			t.Errorf("after %d answers: unanswered after %v, want %v", answers, took, want)
+		}
+	}
+	paused := observed{random: rand.New(rand.NewPCG(6, 6))}
+	paused.step(interval, 0, false)
+	for range 20 {
+		if paused.step(time.Minute, 1, false); paused.window.unanswered() {
+			t.Fatal("unanswered although this node was paused")
+		}
+	}
+}
