@@ -16,19 +16,24 @@ func (b *browser) until(condition string) {
 func TestLostMachine(t *testing.T) {
 	c := workingShop(t)
 	b := open(t, c.Client)
+	b.visit("/volumes/shop_data")
+	b.sees("Last backup\nnone")
+	backUp(t, c, "shop_data")
+	b.sees("s ago", "warrenctl volume restore shop_data --latest --replace --stop")
 	b.visit("/")
 	b.sees("Service billing is down", "shop_db")
 	if err := c.Node("m3").Crash(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	b.sees("Node m3 is down", "2 services are down", "volume shop_data is down", "Affects")
+	b.sees("Node m3 is down", "2 services are down", "volume shop_data is down", "Affects",
+		"warrenctl volume restore shop_data --latest --replace")
 	b.until(`document.querySelector(".machine.bad .dead")?.innerText.includes("node down")`)
 
 	for path, texts := range map[string][]string{
 		"/services":          {"0/1", "depends on shop_db, which is down"},
 		"/services/shop_db":  {"0 of 1", "node down", "shop_api"},
 		"/stacks/shop":       {"degraded", "service shop_db:"},
-		"/volumes":           {"has data on node m3", "Last backup"},
+		"/volumes":           {"has data on node m3", "s ago"},
 		"/volumes/shop_data": {"not connected"},
 		"/nodes/m3":          {"node down", "shop_data"},
 		"/alerts":            {"shop_db", "billing", "Nobody receives these alerts"},

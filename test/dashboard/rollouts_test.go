@@ -98,7 +98,7 @@ func TestUsageAndOutput(t *testing.T) {
 	}
 	b := open(t, c.Client)
 	b.visit("/services/web")
-	b.sees("0.20", "128 MiB", "64 MiB of 128 MiB") // of two simulated tasks together, and of each
+	b.sees("Processors\n0.2", "Memory\n128 MiB", "64 MiB of 128 MiB") // of two simulated tasks together, and of each
 
 	b.visit("/services/web/logs?since=1h&q=database")
 	b.sees("no database")

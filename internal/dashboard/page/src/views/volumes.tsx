@@ -2,7 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { Link } from "wouter-preact";
 import { all, volumes } from "../api.ts";
-import { AffectedBy, conditionColumn, problemsFirst, Status, stateWord } from "../condition.tsx";
+import { AffectedBy, conditionColumn, isProblem, problemsFirst, Status, stateWord } from "../condition.tsx";
 import { useChanges } from "../events.tsx";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import type { VolumeCopyEntry, VolumeEntry } from "../gen/warren/v1/volume_pb.ts";
@@ -89,6 +89,7 @@ export function VolumePage({ name }: { name: string }) {
 
 function Volume({ entry }: { entry: VolumeEntry }) {
 	const { lastBackup: b, copies } = entry;
+	const restore = `warrenctl volume restore ${quote(nameOf(entry))} --latest --replace --stop`;
 	return (
 		<>
 			<Facts
@@ -127,9 +128,8 @@ function Volume({ entry }: { entry: VolumeEntry }) {
 							["On the machine of", b.manager],
 						]}
 					/>
-					<Remedy
-						text={`To replace the data by this backup: \`warrenctl volume restore ${quote(nameOf(entry))} --latest --replace\``}
-					/>
+					{/* The remedy of a lost volume has the right command for its case. */}
+					{!isProblem(entry.condition) && <Remedy text={`To replace the data by this backup: \`${restore}\``} />}
 				</Panel>
 			)}
 		</>
