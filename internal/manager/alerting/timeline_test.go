@@ -200,6 +200,23 @@ func TestNoAlertIfNodeIsBackBeforeMessage(t *testing.T) {
 	})
 }
 
+func TestOneAlertForEachFaultOfNode(t *testing.T) {
+	play(t, func(l *timeline) {
+		var faults []*warrenv1.NodeFault
+		for kind, key := range map[warrenv1.NodeFaultKind]string{
+			specs.DiskFault: "disk", specs.InodesFault: "inodes", specs.RuntimeFault: "runtime", specs.OverlayFault: "overlay", specs.ClockFault: "clock",
+		} {
+			faults = append(faults, &warrenv1.NodeFault{Kind: kind, Since: timestamppb.Now()})
+			l.put(statetest.Node("n1", func(n *warrenv1.Node) { n.Status.Faults = faults }))
+			if got := l.expect(15*time.Second, "problem: node n1 is degraded: ")[0]; got.Key != "node/n1/"+key || got.Remedy == "" {
+				l.Errorf("%v: got %+v", kind, got)
+			}
+		}
+		l.put(lost("n1")) // the faults do not count as solved
+		l.expect(time.Hour, "problem: node n1 is down")
+	})
+}
+
 func TestNoAlertForFirstDeployThatEndsWell(t *testing.T) {
 	play(t, func(l *timeline) {
 		l.put(service("db", 1)...)
@@ -325,7 +342,7 @@ func TestNoSecondAlertForProblemsOfReleasedVersion(t *testing.T) {
 	}
 	objects := []state.Object{
 		stored, waits("web"), waits("api"),
-		statetest.Node("n1", func(n *warrenv1.Node) { n.Facts.DiskBytes, n.Facts.DiskFreeBytes = 100<<30, 1<<30 }),
+		statetest.Node("n1", func(n *warrenv1.Node) { n.Status.Faults = []*warrenv1.NodeFault{{Kind: specs.DiskFault}} }),
 		statetest.Node("n2", func(n *warrenv1.Node) { n.Status.State = warrenv1.NodeState_NODE_STATE_DOWN }),
 	}
 	objects = append(objects, service("web", 1)...)

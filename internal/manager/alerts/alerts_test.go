@@ -13,6 +13,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/condition"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/specs"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -122,7 +123,7 @@ func TestProblems(t *testing.T) {
 		}), ""},
 		"full disk": {node(func(n *warrenv1.Node) {
 			ready(n)
-			n.Facts.DiskBytes, n.Facts.DiskFreeBytes = 100, 9
+			n.Status.Faults = []*warrenv1.NodeFault{{Kind: specs.DiskFault}}
 		}), "is degraded: "},
 		"failed schedule":      {schedule(complete, failed, skipped), "no space"},
 		"schedule after retry": {schedule(failed, complete), ""},

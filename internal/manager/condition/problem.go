@@ -151,10 +151,10 @@ func (s Judge) NodeProblems(n *warrenv1.Node) (problems []Problem) {
 	for _, c := range s.machineCauses(n) {
 		kind, _, _ := strings.Cut(c.key, " ")
 		wait := OutageTime
-		switch {
-		case c.rank == nodeDown && n.GetStatus().GetStopped():
+		switch down := isDown(n) && c.state == Down; {
+		case down && n.GetStatus().GetStopped():
 			kind, wait = "down", RebootTime
-		case c.rank == nodeDown:
+		case down:
 			kind, wait = "down", 0
 		case !specs.IsProblem(c.state) || c.rank == nodeUnconnected || isDown(n):
 			continue
