@@ -83,7 +83,7 @@ func TestInputOfAgent(t *testing.T) {
 			_, err := archive.Extract(t.Context(), t.TempDir(), folders(t), false)
 			return err
 		}},
-		{"window of a restored volume", "window size exceeded", func(t *testing.T) error {
+		{"window of a restored volume", "the limit is 128 MiB", func(t *testing.T) error {
 			_, err := archive.Extract(t.Context(), t.TempDir(), bytes.NewReader(largeWindow), false)
 			return err
 		}},

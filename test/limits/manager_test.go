@@ -253,6 +253,18 @@ func TestAnswersToManager(t *testing.T) {
 			})
 			return request(c.HTTPS(t, nil), http.MethodGet, "/", "", nil)
 		}},
+		{"endless answer of a webhook", "500", func(t *testing.T) error { // its start is the reason
+			url := "http://" + serve(t, func(w http.ResponseWriter, _ *http.Request) {
+				w.WriteHeader(http.StatusInternalServerError)
+				writeEndlessly(w, "")
+			})
+			alerts := simcluster.Start(t).Client.Alerts
+			must(alerts.CreateAlertReceiver(t.Context(), &warrenv1.CreateAlertReceiverRequest{
+				Receiver: &warrenv1.AlertReceiver{Name: "hook", Kind: warrenv1.AlertKind_ALERT_KIND_WEBHOOK}, Value: []byte(url),
+			}))
+			_, err := alerts.TestAlert(t.Context(), &warrenv1.TestAlertRequest{Name: "hook"})
+			return err
+		}},
 		{"endless answer of an SMTP server", "the limit is 1 MiB", func(t *testing.T) error {
 			l := must(net.Listen("tcp", "127.0.0.1:0"))
 			defer l.Close()

@@ -6,19 +6,23 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/cuemby/warren/internal/backupfile"
 	"github.com/cuemby/warren/internal/ctl/compose"
 	"github.com/cuemby/warren/internal/ctl/contexts"
 	"github.com/cuemby/warren/internal/ctl/localimage"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/specflags"
+	"github.com/cuemby/warren/internal/manager/state"
+	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 )
 
 // load reads a stack. `more` contains the names and contents of files beside compose.yaml.
 func load(t *testing.T, composeFile string, more ...string) error {
-	dir, files := t.TempDir(), append(more, "compose.yaml", composeFile)
+	dir, files := t.TempDir(), slices.Concat(more, []string{"compose.yaml", composeFile})
 	for i := 0; i < len(files); i += 2 {
 		if err := os.WriteFile(filepath.Join(dir, files[i]), []byte(files[i+1]), 0o600); err != nil {
 			t.Fatal(err)
@@ -64,9 +68,18 @@ func TestInputOfWarrenctl(t *testing.T) {
 			_, err := contexts.Read(zeros)
 			return err
 		}},
+		{"header of a backup", "65536", func(*testing.T) error {
+			var file bytes.Buffer
+			header := &statev1.BackupHeader{ClusterId: large}
+			if err := backupfile.Write(&file, header, state.NewStore().Snapshot()); err != nil {
+				return err
+			}
+			_, err := backupfile.Check(&file)
+			return err
+		}},
 		{"loop in --format", "the limit is 32 MiB", format(`{{range 1000000000}}` + strings.Repeat("x", 100) + `{{end}}`)},
 		{"variables in --format", "the limit is 32 MiB", format(`{{$a := "x"}}{{range 40}}{{$a = print $a $a}}{{end}}`)},
-		{"window of an image's archive", "window size exceeded", func(t *testing.T) error {
+		{"window of an image's archive", "the limit is 128 MiB", func(t *testing.T) error {
 			source := localimage.Open("-", "app", bytes.NewReader(largeWindow))
 			defer source.Close()
 			_, err := source.Image(t.Context(), nil, func(int64) {})

@@ -16,6 +16,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/cuemby/warren/internal/inputlimit"
 )
 
 // archived returns the files of an archive that permits random access. It reads only the headers.
@@ -91,6 +93,9 @@ func (s *scratch) decompressed(ctx context.Context, archive io.Reader) (*os.File
 	to, err := s.create()
 	if err == nil {
 		_, err = io.Copy(to, interruptible{ctx, content})
+	}
+	if errors.Is(err, zstd.ErrWindowSizeExceeded) {
+		err = inputlimit.TooLarge("the window of the archive's compression", maxWindow)
 	}
 	if err == nil {
 		_, err = to.Seek(0, io.SeekStart)

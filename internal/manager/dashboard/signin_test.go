@@ -1,12 +1,9 @@
 package dashboard_test
 
 import (
-	"context"
-	"crypto/tls"
 	"encoding/json"
 	"io"
 	"maps"
-	"net"
 	"net/http"
 	"net/http/cookiejar"
 	"net/http/httptest"
@@ -85,17 +82,9 @@ func (t *team) browser() *http.Client {
 	if err != nil {
 		t.Fatal(err)
 	}
-	transport := &http.Transport{
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // browsers do not know the CA of the cluster either
-		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			if !strings.HasPrefix(address, "127.0.0.1:") {
-				address = t.cluster.Addr()
-			}
-			return new(net.Dialer).DialContext(ctx, network, address)
-		},
-	}
-	t.Cleanup(transport.CloseIdleConnections)
-	return &http.Client{Jar: jar, Transport: transport}
+	client := t.cluster.HTTPS(t, nil)
+	client.Jar = jar
+	return client
 }
 
 // answer is a response whose body was read.

@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cuemby/warren/internal/filecopy"
+	"github.com/cuemby/warren/internal/inputlimit"
 )
 
 // ErrInvalid means that an archive cannot be used. The text of an error with ErrInvalid says why.
@@ -109,6 +110,9 @@ type invalidReader struct{ io.Reader }
 // Read implements io.Reader.
 func (r invalidReader) Read(b []byte) (int, error) {
 	n, err := r.Reader.Read(b)
+	if errors.Is(err, zstd.ErrWindowSizeExceeded) {
+		err = inputlimit.TooLarge("the window of its compression", maxWindow)
+	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		err = fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
