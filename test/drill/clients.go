@@ -22,7 +22,7 @@ import (
 
 const (
 	// requestEvery is the time between two requests. The three kinds of requests take turns.
-	requestEvery = 150 * time.Millisecond
+	requestEvery = 250 * time.Millisecond
 	// requestTimeout is longer than the API waits for a store, so the API can name the store that fails.
 	requestTimeout = 15 * time.Second
 

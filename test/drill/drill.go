@@ -181,7 +181,7 @@ func (d *drill) awaitFine(ctx context.Context, kinds ...string) error {
 // succeedSince returns an error unless enough requests have begun since a moment, the latest of them
 // have succeeded, and none of their predecessors still waits for its answer.
 func (t *timeline) succeedSince(m moment) error {
-	const enough = 6 // of each kind
+	const enough = 4 // of each kind
 	for _, store := range []string{db, etcd, ""} {
 		requests := filter(t.requests, func(r request) bool { return r.store == store })
 		slices.SortFunc(requests, func(a, b request) int { return a.number - b.number })

@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -183,20 +182,13 @@ func fillAllManagers(ctx context.Context, d *drill, s step) error {
 		}
 		repairs = append(repairs, repair)
 	}
-	// The files of the managers have free room inside, which large labels use up.
-	const writes, labelBytes = 12, 60 << 10
-	for i := range writes {
-		label := fmt.Sprintf("room=%0*d", labelBytes, i)
-		if _, err := d.ctl(ctx, "volume", "create", "--label", label, fmt.Sprint(volume, i)); err != nil {
-			if diskFull.cause.MatchString(err.Error()) {
-				err = nil
-			}
-			d.expect("a command that fails because of full disks names them", err)
-			break
-		}
-	}
 	d.hold(ctx, s)
-	_, err := d.ctl(ctx, "volume", "rm", volume)
+	_, err := d.ctl(ctx, "volume", "create", volume+"2")
+	if err != nil && diskFull.cause.MatchString(err.Error()) {
+		err = nil
+	}
+	d.expect("a command that fails because of full disks names them", err)
+	_, err = d.ctl(ctx, "volume", "rm", volume)
 	d.expect("`volume rm` works while the disks are full", err)
 	for _, repair := range repairs {
 		if err := repair(); err != nil {

@@ -12,7 +12,7 @@ import (
 )
 
 // viewEvery is the time between two looks at the lists. Each look starts three processes.
-const viewEvery = 4 * time.Second
+const viewEvery = 5 * time.Second
 
 // observe records the conditions in Warren's lists until ctx ends. When an object becomes broken, it
 // also collects the remedies of `why` and `system info`, as a user would.

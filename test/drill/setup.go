@@ -42,7 +42,7 @@ var (
 )
 
 // dataBytes is the size of /var/lib/warren on each machine.
-const dataBytes = 1 << 30
+const dataBytes = 512 << 20
 
 // setUp creates the cluster and deploys the application.
 func (d *drill) setUp(ctx context.Context) error {

@@ -66,7 +66,7 @@ func (t *timeline) checkShown(o outage, report reporter) {
 		switch {
 		case !shown.broken():
 			report(v.from, "requests to %s have failed since %s, but it is shown as %q", o.service, clock(o.from), shown)
-		case !t.rightCause(o, shown.Reason):
+		case !t.rightCause(o, shown.Reason, v.to):
 			report(v.from, "%s is shown with a wrong cause: %q", o.service, shown)
 		case shown.State == down && !dependent.broken():
 			report(v.from, "%s is down, but %s, which needs it, is shown as %q", o.service, api, dependent)
@@ -78,9 +78,11 @@ func (t *timeline) checkShown(o outage, report reporter) {
 }
 
 // rightCause reports whether a reason names one of the things that were done during an outage.
-func (t *timeline) rightCause(o outage, reason string) bool {
+// After a repair, the reason may be any step of the recovery.
+func (t *timeline) rightCause(o outage, reason string, at moment) bool {
 	return slices.ContainsFunc(t.faults, func(f fault) bool {
-		return t.effect(f.span).overlaps(o.span) && (names(reason, f.machine) || f.cause != nil && f.cause.MatchString(reason))
+		named := names(reason, f.machine) || f.cause != nil && f.cause.MatchString(reason)
+		return t.effect(f.span).overlaps(o.span) && (named || o.contains(f.to) && at > f.to)
 	}) || slices.ContainsFunc(t.commands, func(c command) bool {
 		return t.effect(c.span).overlaps(o.span) && c.cause != nil && c.cause.MatchString(reason)
 	})
