@@ -95,7 +95,9 @@ func (a *alerts) Observe(s state.Snapshot, changes []state.Change) {
 			before, _ := c.Before.(*warrenv1.Node)
 			after, _ := c.After.(*warrenv1.Node)
 			a.routes = a.routes || certificatesChanged(before, after)
-			if !proto.Equal(before.GetStatus(), after.GetStatus()) || !proto.Equal(before.GetSpec(), after.GetSpec()) {
+			// With a fault, the facts say whether a disk is almost full or full.
+			if !proto.Equal(before.GetStatus(), after.GetStatus()) || !proto.Equal(before.GetSpec(), after.GetSpec()) ||
+				len(after.GetStatus().GetFaults()) > 0 {
 				a.nodes = true
 				for t := range s.TasksByNode(o.GetMeta().GetId()) {
 					a.dirty[serviceKey+"/"+t.GetServiceId()] = true

@@ -93,6 +93,7 @@ type survey struct {
 	// A gap is a slot that has had a working task, or has failed, and has no working task now. These
 	// are the times at which the first and the last gap began.
 	firstGap, lastGap time.Time
+	unplanned         bool   // a task in a gap starts again, for example after a reboot of its machine
 	faults            causes // the failures because of which slots have no working task
 	flaws             causes // the problems of a service although its tasks work
 	steps             causes // the work in progress
@@ -137,6 +138,7 @@ func (v *survey) addWorking(in *slot.Slot, t *warrenv1.Task) {
 	}
 	v.reachCauses(&v.flaws, t)
 	v.dataCauses(&v.flaws, t)
+	v.storageCauses(&v.flaws, t)
 	if !v.progress.GetConverged() && !v.ends() && (len(in.Live) > 1 || len(in.Ended) > 0) {
 		v.slotCauses(&v.steps, v.service, in)
 	}
@@ -169,6 +171,10 @@ func (v *survey) addMissing(in *slot.Slot) {
 		v.jobSlotCauses(&found, v.service, in)
 	} else {
 		v.slotCauses(&found, v.service, in)
+	}
+	for _, t := range in.Live {
+		v.storageCauses(&found, t)
+		v.unplanned = v.unplanned || t.GetStatus().GetAttempt() > 1
 	}
 	since, gap := v.failingSince(in), !v.ends() && v.hasStarted(in)
 	for _, c := range found {
@@ -255,7 +261,7 @@ func (s Judge) taskFailingSince(t *warrenv1.Task) (since time.Time, worked bool)
 // decide returns the state of the service, since when it is in this state, and why.
 func (v *survey) decide() (warrenv1.ConditionState, time.Time, []*warrenv1.Cause) {
 	service, p := v.service, v.progress
-	if v.available == 0 && len(v.faults) == 0 && !v.lastGap.IsZero() {
+	if v.available == 0 && len(v.faults) == 0 && !v.lastGap.IsZero() && !v.unplanned {
 		v.wakes = append(v.wakes, v.lastGap.Add(restartTime))
 	}
 	switch {
@@ -263,7 +269,7 @@ func (v *survey) decide() (warrenv1.ConditionState, time.Time, []*warrenv1.Cause
 		return Failed, v.lastGap, append(v.faults, v.flaws...).listFor(service)
 	case v.available == 0 && len(v.faults) > 0:
 		return Down, v.lastGap, v.faults.listFor(service)
-	case v.available == 0 && !v.lastGap.IsZero() && v.now.Sub(v.lastGap) >= restartTime:
+	case v.available == 0 && !v.lastGap.IsZero() && (v.unplanned || v.now.Sub(v.lastGap) >= restartTime):
 		return Down, v.lastGap, v.progressCauses()
 	case len(v.faults) > 0:
 		return Degraded, v.firstGap, v.faults.listFor(service)

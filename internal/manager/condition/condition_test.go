@@ -116,6 +116,10 @@ func TestServiceCondition(t *testing.T) {
 			objects: []state.Object{one, web("a", 1, ended(shutdown, 3*time.Second)), web("b", 1, starts)},
 			want:    "changing: web.1: is preparing", valid: 7 * time.Second,
 		},
+		"start after a reboot": {
+			objects: []state.Object{one, web("a", 1, starts, func(t *warrenv1.Task) { t.Status.Attempt, t.Status.Since = 2, ago(time.Second) })},
+			want:    "down: web.1: is preparing",
+		},
 		"long planned stop": {
 			objects: []state.Object{one, web("a", 1, ended(shutdown, 20*time.Second)), web("b", 1, starts)},
 			want:    "down: web.1: is preparing", since: 20 * time.Second,
