@@ -59,10 +59,10 @@ func TestLargeConfigurationOfPushedImageIsRefused(t *testing.T) {
 					imagespec.MediaTypeImageManifest, c.mediaType, config)
 				sum := digest.FromBytes(manifest).String()
 				_, err := b.StoreManifest(t.Context(), &warrenv1.StoreManifestPurpose{
-					Repository: "docker.io/library/large", Digest: sum, MediaType: imagespec.MediaTypeImageManifest, Manifest: manifest, Image: true,
+					Repository: "registry.invalid/large", Digest: sum, MediaType: imagespec.MediaTypeImageManifest, Manifest: manifest, Image: true,
 				})
 				if err == nil {
-					_, err = b.Pull(t.Context(), "docker.io/library/large@"+sum, nil)
+					_, err = b.Pull(t.Context(), "registry.invalid/large@"+sum, nil)
 				}
 				if err == nil || !strings.Contains(err.Error(), c.want) {
 					t.Errorf("got %v, want an error with %q", err, c.want)
