@@ -70,28 +70,6 @@ func (t *ackTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, 
 	return nil
 }
 
-// AppendEntriesPipeline implements raft.Transport.
-func (t *ackTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
-	p, err := t.Transport.AppendEntriesPipeline(id, addr)
-	if err != nil {
-		return nil, err
-	}
-	return pipeline{p, t}, nil
-}
-
-type pipeline struct {
-	raft.AppendPipeline
-	transport *ackTransport
-}
-
-// AppendEntries implements raft.AppendPipeline.
-func (p pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	if p.transport.hangs() {
-		return nil, errHangs
-	}
-	return p.AppendPipeline.AppendEntries(args, resp)
-}
-
 // RequestVote implements raft.Transport.
 func (t *ackTransport) RequestVote(id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	if args.LeadershipTransfer {
