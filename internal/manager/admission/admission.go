@@ -31,7 +31,7 @@ func Admit(s state.Snapshot, t *state.Transaction, before *warrenv1.Service, spe
 	if err := checkSettings(s, spec); err != nil {
 		return nil, err
 	}
-	if err := checkHooks(s, before.GetSpec(), spec); err != nil {
+	if err := checkNewFeatures(s, before.GetSpec(), spec); err != nil {
 		return nil, err
 	}
 	if spec, err = assignVolumes(s, t, before.GetSpec(), spec); err != nil {

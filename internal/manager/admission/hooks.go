@@ -17,10 +17,10 @@ var newFeatures = []warrenv1.AgentFeature{
 	warrenv1.AgentFeature_AGENT_FEATURE_HOOKS, warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET_READ_ALL,
 }
 
-// checkHooks refuses a service's first use of hooks, or of another one of newFeatures, while the managers
+// checkNewFeatures refuses a service's first use of hooks, or of another one of newFeatures, while the managers
 // run different versions. A leader that does not know a feature would send the tasks to agents that
 // ignore it.
-func checkHooks(s state.Snapshot, before, spec *warrenv1.ServiceSpec) error {
+func checkNewFeatures(s state.Snapshot, before, spec *warrenv1.ServiceSpec) error {
 	had, has := specs.Features(before.GetTask()), specs.Features(spec.GetTask())
 	added := slices.IndexFunc(newFeatures, func(f warrenv1.AgentFeature) bool {
 		return slices.Contains(has, f) && !slices.Contains(had, f)
