@@ -512,11 +512,11 @@ func TestExplainFindsServiceTaskOrNode(t *testing.T) {
 		}
 	}
 	_, err := call(s, s.explain.Explain, &warrenv1.ExplainRequest{Ref: "nope"})
-	refused(t, err, connect.CodeNotFound, "no service, task, node or schedule has the name or id")
+	refused(t, err, connect.CodeNotFound, "no service, task, node, schedule, stack or volume has the name or id")
 	_, err = call(s, s.explain.Explain, &warrenv1.ExplainRequest{Ref: "web", Object: warrenv1.EventObject_EVENT_OBJECT_NODE})
 	refused(t, err, connect.CodeNotFound, "node ls")
 	_, err = call(s, s.explain.Explain, &warrenv1.ExplainRequest{Ref: "web", Object: warrenv1.EventObject_EVENT_OBJECT_CLUSTER})
-	refused(t, err, connect.CodeInvalidArgument, "object: only services, tasks, nodes and schedules")
+	refused(t, err, connect.CodeInvalidArgument, "object: only services, tasks, nodes, schedules, stacks and volumes")
 }
 
 func TestExplainRemovedServiceWithKeptOutput(t *testing.T) {

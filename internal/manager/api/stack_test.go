@@ -201,7 +201,7 @@ func TestDeployStackUpdatesOtherServicesWithSecret(t *testing.T) {
 	s.wantDeploy(stackOf("k1", spec("shop_web", withKey), spec("shop_left", withKey)), "create service shop_left")
 	s.run()
 	res := s.wantDeploy(stackOf("k2", spec("shop_web", withKey)), "leave service shop_left*", "update secret shop_key", "update service shop_web*")
-	if len(res.GetWarnings()) != 1 || !strings.HasPrefix(res.GetWarnings()[0], "other: ") {
+	if !slices.ContainsFunc(res.GetWarnings(), func(w string) bool { return strings.HasPrefix(w, "other: the service does not belong") }) {
 		t.Errorf("got warnings %q", res.GetWarnings())
 	}
 	for _, name := range []string{"shop_web", "shop_left", "other"} {

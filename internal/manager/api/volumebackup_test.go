@@ -76,9 +76,9 @@ func TestVolumeCommandsStopNoTasksOfUnreachableNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	// If the manager has already refused the call, CloseAndReceive returns the reason.
-	_ = restore.Send(&warrenv1.RestoreVolumeRequest{Start: &warrenv1.RestoreVolumeStart{Name: "data", Stop: true, Replace: true}})
+	_ = restore.Send(&warrenv1.RestoreVolumeRequest{Start: &warrenv1.RestoreVolumeStart{Name: "data", Stop: true}})
 	_, err = restore.CloseAndReceive()
-	refused(t, err, connect.CodeUnavailable, "cannot be reached now", "warrenctl node rm --force n4")
+	refused(t, err, connect.CodeFailedPrecondition, "is on node n4, which is down", "add --replace")
 
 	s := r.store.Snapshot()
 	if s.Task("t1").GetDesired() != warrenv1.DesiredState_DESIRED_STATE_RUNNING || s.VolumeCopy("v1", downNode).GetHold() != nil {

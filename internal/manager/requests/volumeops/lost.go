@@ -20,7 +20,7 @@ func isLost(s state.Snapshot, c *warrenv1.VolumeCopy) bool {
 
 // successorNode returns the node for the copy that replaces a lost copy: the node that the user has
 // named, or else a node on which the tasks can run. It prefers the node that has other volumes of these
-// tasks, and then the node with the most free space.
+// tasks, then nodes without faults, and then the node with the most free space.
 func (r *volumeRestore) successorNode(s state.Snapshot) (*warrenv1.Node, error) {
 	if !r.start.GetReplace() {
 		return nil, r.needsConsent(s, r.lost)
@@ -48,7 +48,8 @@ func (r *volumeRestore) successorNode(s state.Snapshot) (*warrenv1.Node, error) 
 	}
 	var first error
 	for _, n := range slices.SortedFunc(s.Nodes(), func(a, b *warrenv1.Node) int {
-		return cmp.Compare(b.GetFacts().GetDiskFreeBytes(), a.GetFacts().GetDiskFreeBytes())
+		return cmp.Or(len(a.GetStatus().GetFaults())-len(b.GetStatus().GetFaults()),
+			cmp.Compare(b.GetFacts().GetDiskFreeBytes(), a.GetFacts().GetDiskFreeBytes()))
 	}) {
 		if requests.NotReady(n) != "" || s.VolumeCopy(r.lost.GetVolumeId(), n.GetMeta().GetId()) != nil {
 			continue
