@@ -411,6 +411,7 @@ func (a *agent) serve(ctx context.Context, ready func()) error {
 // starts or ends.
 func (a *agent) session(ctx context.Context, mine *pki.Credentials, onChange func(manager string, problem error)) error {
 	return session.Run(ctx, session.Options{
+		ShuttingDown: facts.ShuttingDown,
 		Managers:     a.member,
 		Instance:     a.instance,
 		NodeID:       mine.Identity().Name,

@@ -470,7 +470,8 @@ func (s *session) sendGoodbye(ctx context.Context, received <-chan error) error 
 		return ctx.Err()
 	}
 	leaving := leaves(ctx)
-	_ = s.send(&warrenv1.AttendRequest{Message: &warrenv1.AttendRequest_Goodbye{Goodbye: &warrenv1.Goodbye{Leaving: leaving}}})
+	goodbye := &warrenv1.Goodbye{Leaving: leaving, ShuttingDown: !leaving && s.ShuttingDown != nil && s.ShuttingDown()}
+	_ = s.send(&warrenv1.AttendRequest{Message: &warrenv1.AttendRequest_Goodbye{Goodbye: goodbye}})
 	if !leaving {
 		_ = s.stream.CloseSend()
 	}

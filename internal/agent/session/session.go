@@ -216,6 +216,8 @@ type Options struct {
 	// AllowFormat, if set, is called with the newest format in which the agent may write its data.
 	// 0 means the first format.
 	AllowFormat func(format uint32)
+	// ShuttingDown, if set, reports whether the whole machine stops.
+	ShuttingDown func() bool
 	// OnChange, if set, is called with the manager of the current session, or with the reason why
 	// there is no session.
 	OnChange func(manager string, problem error)

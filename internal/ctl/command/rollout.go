@@ -51,6 +51,7 @@ func (l LookOn) rollBack(ctx context.Context, s *Session, ref string, to uint64)
 	if err != nil {
 		return err
 	}
+	s.warn(res.GetWarnings())
 	svc := res.GetService()
 	if !l.Quiet {
 		s.Err.Printf("%s rolls back to revision %d.", svc.GetSpec().GetName(), svc.GetRevision())
@@ -306,6 +307,7 @@ func (c *ServiceAbort) Run(ctx context.Context, s *Session) error {
 		if err != nil {
 			return nil, err
 		}
+		s.warn(res.GetWarnings())
 		if !c.Quiet {
 			s.Err.Printf("%s rolls back to revision %d.", name, res.GetService().GetRevision())
 		}

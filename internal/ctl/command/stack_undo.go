@@ -68,6 +68,7 @@ func (c *StackRollback) Run(ctx context.Context, s *Session) error {
 	case c.Output != "text":
 		return output.Document(s.Out, c.Output, res)
 	}
+	s.warn(res.GetWarnings())
 	return s.showStackPlan(res.GetChanges())
 }
 
@@ -78,6 +79,7 @@ func (l LookOn) rollBackStack(ctx context.Context, s *Session, name string, to u
 	if err != nil {
 		return err
 	}
+	s.warn(res.GetWarnings())
 	if !l.Quiet {
 		where := "the previous deploy"
 		if to > 0 {

@@ -196,7 +196,15 @@ func (v *survey) hasStarted(in *slot.Slot) bool {
 		return true
 	}
 	status := in.Live[0].GetStatus()
-	return status.GetAttempt() > 1 || len(status.GetIncidents()) > 0
+	return status.GetAttempt() > 1 || len(status.GetIncidents()) > 0 || stoppedListening(in.Live[0])
+}
+
+// stoppedListening reports whether a program has closed its ports after it had served. If it has never
+// opened them, its node reports this a few seconds after the start.
+func stoppedListening(t *warrenv1.Task) bool {
+	status := t.GetStatus()
+	return status.GetReason().GetCode() == warrenv1.ReasonCode_REASON_CODE_NOT_LISTENING &&
+		t.GetMeta().GetUpdatedAt().AsTime().Sub(status.GetStartedAt().AsTime()) > workTime
 }
 
 // isFault reports whether a cause is a failure, and not a normal step of a start. `since` is the time
@@ -232,11 +240,11 @@ func (s Judge) failingSince(in *slot.Slot) (since time.Time) {
 func (s Judge) taskFailingSince(t *warrenv1.Task) (since time.Time, worked bool) {
 	status, node := t.GetStatus(), s.Node(t.GetNodeId())
 	switch state := status.GetState(); {
-	case isDown(node) && !lifecycle.Ended(state):
+	case (isDown(node) || node.GetStatus().GetShuttingDown()) && !lifecycle.Ended(state):
 		return node.GetStatus().GetSince().AsTime(), true
 	case s.cutOff(t):
 		return s.overlayFault(t).GetSince().AsTime(), true
-	case !lifecycle.Wanted(t) && !EndedByItself(state):
+	case !lifecycle.Wanted(t) && !EndedByItself(state), stoppedListening(t):
 		return t.GetMeta().GetUpdatedAt().AsTime(), true
 	}
 	for _, i := range slices.Backward(status.GetIncidents()) {

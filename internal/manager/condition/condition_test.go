@@ -120,6 +120,13 @@ func TestServiceCondition(t *testing.T) {
 			objects: []state.Object{one, web("a", 1, starts, func(t *warrenv1.Task) { t.Status.Attempt, t.Status.Since = 2, ago(time.Second) })},
 			want:    "down: web.1: is preparing",
 		},
+		"program has closed its port": {
+			objects: []state.Object{one, web("a", 1, statetest.NotServing, func(t *warrenv1.Task) {
+				t.Meta.UpdatedAt, t.Status.Message = ago(15*time.Second), "does not listen on 80/tcp"
+				t.Status.Reason = &warrenv1.Reason{Code: warrenv1.ReasonCode_REASON_CODE_NOT_LISTENING}
+			})},
+			want: "down: web.1: does not listen", since: 15 * time.Second,
+		},
 		"long planned stop": {
 			objects: []state.Object{one, web("a", 1, ended(shutdown, 20*time.Second)), web("b", 1, starts)},
 			want:    "down: web.1: is preparing", since: 20 * time.Second,

@@ -128,6 +128,12 @@ func (s Judge) nodeAway(t *warrenv1.Task) (c cause, away bool) {
 		}
 		return c, true
 	case warrenv1.NodeState_NODE_STATE_UNKNOWN, warrenv1.NodeState_NODE_STATE_DISCONNECTED:
+		if n.GetStatus().GetShuttingDown() {
+			c.rank, c.key = nodeDown, t.GetNodeId()
+			c.message = "node " + name + " shuts down or reboots" + s.since(n.GetStatus().GetSince())
+			c.remedy = "wait for " + name + "; before the next reboot, move its tasks: `warrenctl node drain " + name + "`"
+			return c, true
+		}
 		c.rank, c.key = nodeUnconnected, t.GetNodeId()
 		c.message = "node " + name + " is not connected to any manager" + s.since(n.GetStatus().GetSince()) + ": what runs there continues, and new tasks wait"
 		c.remedy = "see whether warren-agent runs on " + name + " and reaches a manager: `systemctl status warren-agent` there; if it stays away its tasks are replaced elsewhere"

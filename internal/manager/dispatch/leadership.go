@@ -290,7 +290,11 @@ func (l *leadership) receive(s *session, w messageStream, volumes bool) {
 				l.nodeWriter.queue(s.node, nodeUpdate{leave: true})
 				return
 			}
-			l.endSession(s, nil, nodeUpdate{state: warrenv1.NodeState_NODE_STATE_DISCONNECTED, since: time.Now(), message: "its agent closed the session"})
+			left := nodeUpdate{state: warrenv1.NodeState_NODE_STATE_DISCONNECTED, since: time.Now(), message: "its agent closed the session"}
+			if left.shuttingDown = m.Goodbye.GetShuttingDown(); left.shuttingDown {
+				left.message = "the machine shuts down or reboots"
+			}
+			l.endSession(s, nil, left)
 			return
 		default:
 			l.endSession(s, connect.NewError(connect.CodeInvalidArgument, "unexpected message: only the first message of a session can be hello"),

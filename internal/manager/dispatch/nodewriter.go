@@ -43,6 +43,8 @@ type nodeUpdate struct {
 	message string
 	// unreachable is true if the node is unknown and the nodes that watch it have confirmed this.
 	unreachable bool
+	// shuttingDown is true if the node is disconnected, because its machine shuts down.
+	shuttingDown bool
 	// answering is true if the node is unknown, but still answers a node that watches it.
 	answering bool
 	addr      string                  // may be empty
@@ -321,6 +323,7 @@ func decideNode(s state.Snapshot, id string, e *nodeUpdate, now time.Time) *stat
 		if ready && was {
 			return
 		}
+		n.Status.ShuttingDown = e.shuttingDown
 		since := now
 		if !ready {
 			since = e.since

@@ -99,7 +99,7 @@ func affected(s state.Snapshot, c state.Change) iter.Seq[string] {
 		case *warrenv1.Node:
 			yield(o.GetMeta().GetId())
 		case *warrenv1.Task:
-			if c.After != nil && (onLostNode(s, o) || stuck(s, o)) {
+			if c.After != nil && (onLostNode(s, o) || stuck(s, o) || s.Node(o.GetNodeId()).GetStatus().GetShuttingDown()) {
 				yield(o.GetNodeId())
 			}
 		case *warrenv1.Service:
@@ -151,12 +151,15 @@ func decide(s state.Snapshot, nodeID string, now, leading time.Time) (*state.Tra
 		}
 		end := times.Later(since, leading).Add(grace)
 		if end.After(now) {
+			if wake := withdrawAll(s, n, transaction, now); transaction.Len() > 0 {
+				return transaction, times.Earlier(wake, end)
+			}
 			return nil, end
 		}
 		silent := now.Sub(since).Round(100 * time.Millisecond)
 		state.Update(transaction, n, func(n *warrenv1.Node) {
 			n.Status.Stopped = n.Status.State == warrenv1.NodeState_NODE_STATE_DISCONNECTED
-			n.Status.State = warrenv1.NodeState_NODE_STATE_DOWN
+			n.Status.State, n.Status.ShuttingDown = warrenv1.NodeState_NODE_STATE_DOWN, false
 			n.Status.Since = timestamppb.New(now)
 			n.Status.Message = fmt.Sprintf("it was marked as down after %s of silence", silent)
 		})

@@ -595,7 +595,9 @@ type NodeStatus struct {
 	Answering bool `protobuf:"varint,12,opt,name=answering,proto3" json:"answering,omitempty"`
 	// What does not work on the machine, although its agent is connected. A node with a fault is the
 	// scheduler's last choice. While the node is not ready, these are its last known faults.
-	Faults        []*NodeFault `protobuf:"bytes,13,rep,name=faults,proto3" json:"faults,omitempty"`
+	Faults []*NodeFault `protobuf:"bytes,13,rep,name=faults,proto3" json:"faults,omitempty"`
+	// For a node that is disconnected: the whole machine shuts down or reboots, not only its agent.
+	ShuttingDown  bool `protobuf:"varint,14,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -719,6 +721,13 @@ func (x *NodeStatus) GetFaults() []*NodeFault {
 		return x.Faults
 	}
 	return nil
+}
+
+func (x *NodeStatus) GetShuttingDown() bool {
+	if x != nil {
+		return x.ShuttingDown
+	}
+	return false
 }
 
 // Something that does not work on a node whose agent is connected.
@@ -2471,7 +2480,7 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"ipv6_range\x18\x06 \x01(\tB\a\xbaH\x04r\x02\x18+R\tipv6Range\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9f\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc4\x04\n" +
 	"\n" +
 	"NodeStatus\x12*\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x14.warren.v1.NodeStateR\x05state\x120\n" +
@@ -2487,7 +2496,8 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	" \x01(\bR\astopped\x12 \n" +
 	"\vunreachable\x18\v \x01(\bR\vunreachable\x12\x1c\n" +
 	"\tanswering\x18\f \x01(\bR\tanswering\x12,\n" +
-	"\x06faults\x18\r \x03(\v2\x14.warren.v1.NodeFaultR\x06faults\"\xa2\x02\n" +
+	"\x06faults\x18\r \x03(\v2\x14.warren.v1.NodeFaultR\x06faults\x12#\n" +
+	"\rshutting_down\x18\x0e \x01(\bR\fshuttingDown\"\xa2\x02\n" +
 	"\tNodeFault\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.warren.v1.NodeFaultKindR\x04kind\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1f\n" +

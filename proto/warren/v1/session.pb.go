@@ -1034,7 +1034,9 @@ func (x *WatchedNode) GetSilent() bool {
 type Goodbye struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The machine leaves the cluster, and the managers remove its node.
-	Leaving       bool `protobuf:"varint,1,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	Leaving bool `protobuf:"varint,1,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	// The whole machine shuts down or reboots, so its tasks stop, too.
+	ShuttingDown  bool `protobuf:"varint,2,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1072,6 +1074,13 @@ func (*Goodbye) Descriptor() ([]byte, []int) {
 func (x *Goodbye) GetLeaving() bool {
 	if x != nil {
 		return x.Leaving
+	}
+	return false
+}
+
+func (x *Goodbye) GetShuttingDown() bool {
+	if x != nil {
+		return x.ShuttingDown
 	}
 	return false
 }
@@ -6828,9 +6837,10 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"no_session\x18\x02 \x01(\bR\tnoSession\"G\n" +
 	"\vWatchedNode\x12 \n" +
 	"\anode_id\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18@R\x06nodeId\x12\x16\n" +
-	"\x06silent\x18\x02 \x01(\bR\x06silent\"#\n" +
+	"\x06silent\x18\x02 \x01(\bR\x06silent\"H\n" +
 	"\aGoodbye\x12\x18\n" +
-	"\aleaving\x18\x01 \x01(\bR\aleaving\"F\n" +
+	"\aleaving\x18\x01 \x01(\bR\aleaving\x12#\n" +
+	"\rshutting_down\x18\x02 \x01(\bR\fshuttingDown\"F\n" +
 	"\fStatusReport\x126\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x15.warren.v1.TaskReportB\t\xbaH\x06\x92\x01\x03\x10\x90NR\x05tasks\"e\n" +
 	"\n" +

@@ -1180,9 +1180,11 @@ func (x *RollBackStackRequest) GetDryRun() bool {
 }
 
 type RollBackStackResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Stack         *Stack                 `protobuf:"bytes,1,opt,name=stack,proto3" json:"stack,omitempty"`
-	Changes       []*StackChange         `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Stack   *Stack                 `protobuf:"bytes,1,opt,name=stack,proto3" json:"stack,omitempty"`
+	Changes []*StackChange         `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
+	// The same as for DeployStack.
+	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1227,6 +1229,13 @@ func (x *RollBackStackResponse) GetStack() *Stack {
 func (x *RollBackStackResponse) GetChanges() []*StackChange {
 	if x != nil {
 		return x.Changes
+	}
+	return nil
+}
+
+func (x *RollBackStackResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -1851,10 +1860,11 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x14RollBackStackRequest\x12\x1d\n" +
 	"\x04name\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18?R\x04name\x12\x16\n" +
 	"\x06deploy\x18\x02 \x01(\x04R\x06deploy\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"q\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x8d\x01\n" +
 	"\x15RollBackStackResponse\x12&\n" +
 	"\x05stack\x18\x01 \x01(\v2\x10.warren.v1.StackR\x05stack\x120\n" +
-	"\achanges\x18\x02 \x03(\v2\x16.warren.v1.StackChangeR\achanges\"\xa4\x01\n" +
+	"\achanges\x18\x02 \x03(\v2\x16.warren.v1.StackChangeR\achanges\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xa4\x01\n" +
 	"\x12DeleteStackRequest\x12\x1d\n" +
 	"\x04name\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18?R\x04name\x12\x18\n" +
 	"\avolumes\x18\x02 \x01(\bR\avolumes\x126\n" +

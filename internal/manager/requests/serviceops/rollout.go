@@ -12,6 +12,7 @@ import (
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/admission"
+	"github.com/cuemby/warren/internal/manager/planning"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/slot"
@@ -56,7 +57,11 @@ func rollBack(s state.Snapshot, t *state.Transaction, call requests.Call, req *w
 	if err != nil {
 		return nil, err
 	}
-	return &warrenv1.RollBackServiceResponse{Service: edited}, nil
+	res := &warrenv1.RollBackServiceResponse{Service: edited}
+	if after, _, err := s.DryRun(t); err == nil { // otherwise the transaction is refused
+		res.Warnings = planning.Interruption(after, service.GetMeta().GetId(), call.Now)
+	}
+	return res, nil
 }
 
 // returnTo finds the revision for a rollback. If no rollback is possible, the error says why.

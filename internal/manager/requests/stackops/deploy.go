@@ -127,7 +127,7 @@ func (h *Handler) RollBackStack(ctx context.Context, req *warrenv1.RollBackStack
 	if err != nil {
 		return nil, err
 	}
-	return &warrenv1.RollBackStackResponse{Stack: plan.stack, Changes: plan.changes}, nil
+	return &warrenv1.RollBackStackResponse{Stack: plan.stack, Changes: plan.changes, Warnings: plan.warnings}, nil
 }
 
 // withoutFailures returns the content of a deploy without the versions of services that have
