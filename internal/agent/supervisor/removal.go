@@ -1,6 +1,9 @@
 package supervisor
 
 import (
+	"context"
+	"time"
+
 	"github.com/cuemby/warren/internal/agent/store"
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/lifecycle"
@@ -24,13 +27,28 @@ func (t *task) discard(id string, after *store.Commit) {
 				return
 			}
 		}
-		if after != nil && after.Wait(t.ctx) != nil {
+		if after != nil && !t.waitForCommit(after) {
 			return
 		}
 		if t.removeContainer(id) == nil {
 			close(removed)
 		}
 	})
+}
+
+// commitPatience is how long a task that must stop waits for the agent's database.
+const commitPatience = 3 * time.Second
+
+// waitForCommit waits until a commit is on disk. If the task must stop, it waits only for a limited time:
+// the disk may be full, and users must be able to remove the task and its volumes to free space. It
+// returns false if the agent stops first.
+func (t *task) waitForCommit(commit *store.Commit) bool {
+	if commit.Wait(t.wanted) != nil {
+		ctx, cancel := context.WithTimeout(t.ctx, commitPatience)
+		defer cancel()
+		return commit.Wait(ctx) == nil || t.ctx.Err() == nil
+	}
+	return true
 }
 
 // removeContainer removes a container. It returns an error only if the agent stops first.
