@@ -1,6 +1,7 @@
 package specs
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
@@ -112,4 +113,13 @@ func Fullest(all []*warrenv1.NodeFileSystem, used func(*warrenv1.NodeFileSystem)
 // DiskPercent returns how much of the bytes or inodes of a node's fullest file system is in use.
 func DiskPercent(facts *warrenv1.NodeFacts) uint32 {
 	return uint32(math.Ceil(UsedPercent(Fullest(FileSystems(facts), UsedPercent))))
+}
+
+// CompareForData orders nodes by how well they can receive the data of a volume: those with the fewest
+// faults first, and then those with the most free space.
+func CompareForData(a, b *warrenv1.Node) int {
+	return cmp.Or(
+		cmp.Compare(len(a.GetStatus().GetFaults()), len(b.GetStatus().GetFaults())),
+		cmp.Compare(b.GetFacts().GetDiskFreeBytes(), a.GetFacts().GetDiskFreeBytes()),
+	)
 }

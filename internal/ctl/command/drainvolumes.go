@@ -1,7 +1,6 @@
 package command
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -9,6 +8,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -77,9 +77,7 @@ func (s *Session) moveAnywhere(ctx context.Context, name string, c *warrenv1.Vol
 			nodes = append(nodes, n)
 		}
 	}
-	slices.SortStableFunc(nodes, func(a, b *warrenv1.Node) int {
-		return cmp.Compare(b.GetFacts().GetDiskFreeBytes(), a.GetFacts().GetDiskFreeBytes())
-	})
+	slices.SortStableFunc(nodes, specs.CompareForData)
 	err = fmt.Errorf("no other node accepts tasks: add a node, or activate one with `warrenctl node activate`")
 	for _, n := range nodes {
 		req := &warrenv1.MoveVolumeRequest{Name: name, From: c.GetCopy().GetNodeId(), To: n.GetMeta().GetId()}

@@ -265,7 +265,7 @@ func newCopyNode(s state.Snapshot, ref string) (*warrenv1.Node, error) {
 	var best *warrenv1.Node
 	for node := range s.Nodes() {
 		if placement.Open(node) && slices.Contains(node.GetFacts().GetFeatures(), warrenv1.AgentFeature_AGENT_FEATURE_VOLUMES) &&
-			(best == nil || node.GetFacts().GetDiskFreeBytes() > best.GetFacts().GetDiskFreeBytes()) {
+			(best == nil || specs.CompareForData(node, best) < 0) {
 			best = node
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -47,10 +48,7 @@ func (r *volumeRestore) successorNode(s state.Snapshot) (*warrenv1.Node, error) 
 		}
 	}
 	var first error
-	for _, n := range slices.SortedFunc(s.Nodes(), func(a, b *warrenv1.Node) int {
-		return cmp.Or(len(a.GetStatus().GetFaults())-len(b.GetStatus().GetFaults()),
-			cmp.Compare(b.GetFacts().GetDiskFreeBytes(), a.GetFacts().GetDiskFreeBytes()))
-	}) {
+	for _, n := range slices.SortedFunc(s.Nodes(), specs.CompareForData) {
 		if requests.NotReady(n) != "" || s.VolumeCopy(r.lost.GetVolumeId(), n.GetMeta().GetId()) != nil {
 			continue
 		}
