@@ -11,8 +11,8 @@ import (
 
 // Actions lists the actions that events can have, such as created and scaled.
 var Actions = []string{
-	"activated", "assigned", "ca-rotated", "ca-rotation-started", "child-killed", "complete", "created", "data-deleted", "data-lost", "disconnected", "displaced", "down", "drain-complete", "drained",
-	"elected", "failed", "healthy", "interrupted", "lost", "paused", "preparing", "ready", "readdressed", "rejected", "removed", "removing", "restarted", "rollback-started",
+	"activated", "assigned", "ca-rotated", "ca-rotation-started", "child-killed", "complete", "created", "data-deleted", "data-lost", "degraded", "disconnected", "displaced", "down", "drain-complete", "drained",
+	"elected", "failed", "healthy", "interrupted", "lost", "paused", "preparing", "ready", "readdressed", "recovered", "rejected", "removed", "removing", "restarted", "rollback-started",
 	"rolled-back", "rollout-abandoned", "rollout-complete", "rollout-delayed", "rollout-held", "rollout-overridden", "rollout-paused", "rollout-promoted", "rollout-released", "rollout-resumed",
 	"rollout-started", "rollout-waiting", "rollout-weighted", "running", "scaled", "shutdown", "skipped", "started", "starting", "stopped", "stopping", "stored", "unhealthy", "unknown", "updated",
 	"upgraded", "waiting",

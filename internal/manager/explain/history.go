@@ -30,7 +30,7 @@ var routine = map[string]bool{
 // nodeActions contains the actions of node events that affect the tasks on the node.
 var nodeActions = map[string]bool{
 	"ready": true, "unknown": true, "disconnected": true, "down": true, "removed": true,
-	"drained": true, "drain-complete": true, "paused": true, "activated": true,
+	"drained": true, "drain-complete": true, "paused": true, "activated": true, "degraded": true, "recovered": true,
 }
 
 // incidentActions lists events of tasks that are also stored as incidents. If a task has such an
