@@ -44,6 +44,7 @@ func TestBlockedOverlayCostsOneWriteAndMovesNoTask(t *testing.T) {
 		time.Sleep(time.Minute)
 
 		victim, before := w.agents[1].id, w.store.Snapshot().Index()
+		old := slices.Collect(w.store.Snapshot().TasksByNode(victim))
 		w.blockOverlay(victim)
 		time.Sleep(time.Minute)
 		s := w.store.Snapshot()
@@ -51,8 +52,8 @@ func TestBlockedOverlayCostsOneWriteAndMovesNoTask(t *testing.T) {
 			t.Fatalf("got the fault %v after %d writes", f, s.Index()-before)
 		}
 		add("new")
-		if tasks := slices.Collect(w.store.Snapshot().TasksByNode(victim)); len(tasks) != 1 || tasks[0].GetServiceName() != "old" {
-			t.Errorf("the node has the tasks %v, want only its old one", tasks)
+		if tasks := slices.Collect(w.store.Snapshot().TasksByNode(victim)); len(old) == 0 || !slices.Equal(tasks, old) {
+			t.Errorf("the node has the tasks %v, want only its old ones %v", tasks, old)
 		}
 		w.blockOverlay("")
 		time.Sleep(2 * time.Second)
