@@ -32,7 +32,10 @@ drill: can-run drill-program ## Disturb a real application at random, and check 
 	@$(SUDO) ./build/drill $(if $(MINUTES),-minutes $(MINUTES)) $(if $(filter-out file,$(origin SEED)),-seed $(SEED)) \
 		$(if $(ACTIONS),-actions '$(ACTIONS)') $(if $(KEEP_GOING),-keep-going)
 
-drill-program: setup build
+test-drill: drill-program
+	@$(SUDO) ./build/drill -minutes 3 -seed $(SEED)
+
+drill-program: setup with-dashboard
 	@$(SUDO) ./test/image/postgres.sh
 	@$(SUDO) ./test/image/etcd.sh
 	@$(COMPILE) -o build/drill ./test/drill

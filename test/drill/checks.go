@@ -187,6 +187,9 @@ func (t *timeline) refused(trial trial) bool {
 	if trial.exit == 0 || trial.exit == usage {
 		return trial.exit == usage
 	}
+	if strings.Contains(trial.remedy, "check") { // exit code 1 is the result of the check
+		return false
+	}
 	around := span{trial.from - margin, trial.to}
 	changed := func(s span) bool { return around.contains(s.from) || around.contains(s.to) }
 	return !asksForConfirmation.MatchString(trial.problem) &&

@@ -119,6 +119,9 @@ func TestChecks(t *testing.T) {
 		}, 0, ""},
 		"remedy unknown": {func(t *timeline) { t.trials[0].exit = 2 }, 4, "not accepted"},
 		"remedy refused": {func(t *timeline) { t.trials[0].exit = 1 }, 4, "not accepted"},
+		"remedy finds the problem": {func(t *timeline) {
+			t.trials[0].exit, t.trials[0].remedy = 1, "network check"
+		}, 0, ""},
 		"remedy outdated by a repair": {func(t *timeline) {
 			t.trials[0].exit, t.trials[0].to = 1, 201*second
 		}, 0, ""},

@@ -16,6 +16,9 @@ import (
 // patience is the --timeout of commands. It is longer than any fault lasts.
 const patience = "--timeout=4m"
 
+// starting matches the reasons of a task that starts again after a command has stopped it.
+const starting = "assigned|prepar|start|health|connections yet"
+
 // application contains the variables of compose.yaml that a deploy keeps from the one before.
 type application struct {
 	release, dbSettings, etcdSettings int
@@ -41,7 +44,7 @@ func deployRelease(ctx context.Context, d *drill, s step) error {
 
 // restartsDatabase is the intent of a deploy that may replace the task of the database.
 var restartsDatabase = intent{
-	interrupts: db, notice: words(db + ".*is unavailable"), cause: words("start|stop|updat|health"),
+	interrupts: db, notice: words(db + ".*is unavailable"), cause: words("stop|updat|" + starting),
 }
 
 func deployDatabase(ctx context.Context, d *drill, _ step) error {
@@ -73,7 +76,7 @@ func scale(ctx context.Context, d *drill, s step) error {
 }
 
 func drain(ctx context.Context, d *drill, s step) error {
-	waits := intent{interrupts: db, notice: words(`will wait for.*` + db), cause: words("drain|" + s.machine)}
+	waits := intent{interrupts: db, notice: words(`will wait for.*` + db), cause: words("drain|" + starting)}
 	if d.command(ctx, waits, "node", "drain", s.machine, patience).exit == 0 {
 		// pgrep prints nothing if it finds no process, and if the machine is off.
 		left, _ := d.lab.Machine(s.machine).Command(ctx, "pgrep", "--list-name", "--exact", "hello|etcd|postgres").Output()
@@ -103,14 +106,14 @@ func (d *drill) hasFault(name string) bool {
 func moveVolume(ctx context.Context, d *drill, s step) error {
 	at, err := d.ctl(ctx, "service", "ps", db, "--filter", "desired-state=running", "--format", "{{.Node}}")
 	if err == nil && strings.TrimSpace(at) != s.machine {
-		stops := intent{works: true, interrupts: db, notice: words("stop"), cause: words("mov|start|health")}
+		stops := intent{works: true, interrupts: db, notice: words("stop"), cause: words("mov|" + starting)}
 		d.command(ctx, stops, "volume", "move", dbVolume, "--to", s.machine)
 	}
 	return nil
 }
 
 func backUp(ctx context.Context, d *drill, _ step) error {
-	stops := intent{interrupts: db, cause: words("backup|start|health")}
+	stops := intent{interrupts: db, cause: words("backup|" + starting)}
 	d.command(ctx, stops, "volume", "backup", "--stop", "--force", dbVolume, "shop.tar.zst")
 	return nil
 }
