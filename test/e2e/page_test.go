@@ -31,7 +31,7 @@ const pageAtMost = time.Minute
 // pictureWidth and pictureHeight are the size of pictures, in pixels.
 const (
 	pictureWidth  = 1100
-	pictureHeight = 740
+	pictureHeight = 960
 )
 
 // whenChanged calls a function with an argument, and again after each change of the page, until it

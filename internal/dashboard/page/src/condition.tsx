@@ -4,8 +4,9 @@ import type { ComponentChildren } from "preact";
 import { Link } from "wouter-preact";
 import { type Condition, ConditionState } from "./gen/warren/v1/condition_pb.ts";
 import { EventObject } from "./gen/warren/v1/event_pb.ts";
+import { ServiceKind } from "./gen/warren/v1/overview_pb.ts";
 import { type TaskFacts, taskState } from "./service.ts";
-import { allManagers, allNodes, allServices, allVolumes } from "./state.ts";
+import { allManagers, allNodes, allServices, allVolumes, findService } from "./state.ts";
 import type { Column } from "./table.tsx";
 import { word } from "./text.ts";
 import { Badge, For, marked, Remedy, Tags, type Tone } from "./ui.tsx";
@@ -159,16 +160,22 @@ export function conditionColumn<T extends { condition?: Condition }>(tags?: (ite
 }
 
 export interface Problem {
+	kind: string; // such as node or job
 	object: EventObject;
 	name: string;
 	condition: Condition;
 }
 
+const kindOf = (object: EventObject, name: string) =>
+	object === EventObject.SERVICE && findService(name)?.kind === ServiceKind.JOB ? "job" : word(EventObject, object);
+
 // problems are the objects that need attention. Machines come first, because they are the likely cause of
 // the rest. Among the others, the worst come first, and of these the ones that affect most.
 export const problems = computed(() => {
 	const of = (object: EventObject, items: { name: string; condition?: Condition }[]): Problem[] =>
-		items.flatMap(({ name, condition }) => (condition && isProblem(condition) ? [{ object, name, condition }] : []));
+		items.flatMap(({ name, condition }) =>
+			condition && isProblem(condition) ? [{ kind: kindOf(object, name), object, name, condition }] : [],
+		);
 	const byRank = ({ condition: a }: Problem, { condition: b }: Problem) =>
 		rank(a) - rank(b) || b.affectedCount - a.affectedCount;
 	const nodes = allNodes.value.map((n) => ({ name: n.hostname, condition: n.condition }));

@@ -3,10 +3,8 @@ import { Link, Route, Switch, useLocation } from "wouter-preact";
 import { Confirmation } from "./act.tsx";
 import { problems, toneOf } from "./condition.tsx";
 import { Events } from "./events.tsx";
-import { EventObject } from "./gen/warren/v1/event_pb.ts";
-import { ServiceKind } from "./gen/warren/v1/overview_pb.ts";
 import { SecretKind } from "./gen/warren/v1/secret_pb.ts";
-import { clusterName, connected, findService, follow, problem, refused, user } from "./state.ts";
+import { clusterName, connected, follow, problem, refused, user } from "./state.ts";
 import "./style.css";
 import { Page } from "./ui.tsx";
 import { Alerts } from "./views/alerts.tsx";
@@ -31,10 +29,7 @@ const menu = [
 
 // Count shows how many objects in a view have a problem.
 function Count({ view }: { view: string }) {
-	const found = problems.value.filter(({ object, name }) => {
-		const job = object === EventObject.SERVICE && findService(name)?.kind === ServiceKind.JOB;
-		return view.toUpperCase() === (job ? "JOBS" : `${EventObject[object]}S`);
-	});
+	const found = problems.value.filter((p) => `${p.kind}s` === view.toLowerCase());
 	if (found.length === 0) return null;
 	const tone = found.some((p) => toneOf(p.condition) === "bad") ? "bad" : "warn";
 	return <span class={`count ${tone}`} data-count={found.length} title="With a problem" />;

@@ -185,7 +185,7 @@ export function ServiceCharts({ service, web }: { service: string; web: boolean 
 				<Chart
 					name="Processors"
 					points={points((all) => total(parts(all), (p) => p.nanoCpus) / 1e9)}
-					format={decimal}
+					format={(n) => n.toFixed(n < 0.1 ? 3 : 2)}
 					least={0.1}
 				/>
 				<Chart

@@ -18,7 +18,7 @@ import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { ServiceKind } from "../gen/warren/v1/overview_pb.ts";
 import { serviceTags } from "../service.ts";
 import { allManagers, allNodes, allServices, allStacks, allVolumes, connected, rollouts, tick } from "../state.ts";
-import { count, word } from "../text.ts";
+import { count } from "../text.ts";
 import { For, Loaded, marked, Notices, Page, Panel, ServiceLink, Tags } from "../ui.tsx";
 import { MachineCharts, useMachines } from "../usage.tsx";
 import { useAlertInputs } from "./alerts.tsx";
@@ -60,7 +60,7 @@ function Usage() {
 // sentence returns a text such as "node m3 is down" or "3 services are degraded".
 function sentence([first, ...others]: Problem[]): string {
 	if (!first) return "";
-	const kind = word(EventObject, first.object);
+	const { kind } = first;
 	const [one, many] = first.condition.state === ConditionState.FAILED ? ["has", "have"] : ["is", "are"];
 	const subject = others.length > 0 ? `${count(others.length + 1, kind)} ${many}` : `${kind} ${first.name} ${one}`;
 	return `${subject} ${stateWord(first.condition)}`;
@@ -73,7 +73,7 @@ function Verdict() {
 	if (found.length > 0) {
 		const groups = new Map<string, Problem[]>();
 		for (const p of found) {
-			const key = `${p.object} ${p.condition.state}`;
+			const key = `${p.kind} ${p.condition.state}`;
 			groups.set(key, [...(groups.get(key) ?? []), p]);
 		}
 		tone = found.some((p) => toneOf(p.condition) === "bad") ? "bad" : "warn";
@@ -138,11 +138,11 @@ function Problems() {
 	return (
 		<Panel title="Needs attention" aside={more}>
 			<ul class="problems">
-				{shown.map(({ object, name, condition }) => (
+				{shown.map(({ kind, object, name, condition }) => (
 					<li key={`${object} ${name}`}>
 						<div>
 							<h3 class="head">
-								<small>{word(EventObject, object)}</small> <ObjectLink object={object} name={name} />
+								<small>{kind}</small> <ObjectLink object={object} name={name} />
 							</h3>
 							<p class="head">
 								<StateBadge of={condition} /> {condition.since && <For since={condition.since} />}
