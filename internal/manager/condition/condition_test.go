@@ -125,7 +125,7 @@ func TestServiceCondition(t *testing.T) {
 				t.Meta.UpdatedAt, t.Status.Message = ago(15*time.Second), "does not listen on 80/tcp"
 				t.Status.Reason = &warrenv1.Reason{Code: warrenv1.ReasonCode_REASON_CODE_NOT_LISTENING}
 			})},
-			want: "down: web.1: does not listen", since: 15 * time.Second,
+			want: "down: web.1: does not listen", since: 15 * time.Second, valid: 105 * time.Second,
 		},
 		"long planned stop": {
 			objects: []state.Object{one, web("a", 1, ended(shutdown, 20*time.Second)), web("b", 1, starts)},
