@@ -72,10 +72,10 @@ func (d *drill) run(ctx context.Context, planner *planner) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	background.Go(func() { d.tryRemedies(ctx) })
+	background.Go(func() { d.watchHost(ctx) })
 	if err := d.setUp(ctx); err != nil {
 		return err
 	}
-	background.Go(func() { d.watchHost(ctx) })
 	background.Go(func() { d.observe(ctx) })
 	writing, stopWriting := context.WithCancel(ctx)
 	var clients sync.WaitGroup

@@ -18,7 +18,7 @@ func (d *drill) watchHost(ctx context.Context) {
 		pause(ctx, window)
 		after, errAfter := d.lab.Stalled()
 		if err != nil || errAfter != nil {
-			return // without the measurement, all violations count
+			continue // no machine runs yet, or the kernel does not measure this
 		}
 		if s := (span{from, d.now()}); float64(after-before) > limit*float64(max(s.to-s.from, window)) {
 			d.with(func(t *timeline) { t.overloads = append(t.overloads, s) })
