@@ -203,10 +203,14 @@ type resources struct {
 	figures map[string]float64
 }
 
-// allowances says how much a figure may grow, by the first word of its name. The sums of four daemons
+// allowances says how much a figure may grow, by its name or its first word. The sums of all daemons
 // vary this much with idle connections, and with the garbage in warren-ingress, which cannot be
-// collected from outside. Memory is in MiB.
-var allowances = map[string]float64{"memory": 24, "goroutines": 24, "files": 12, "rules": 0}
+// collected from outside. Memory is in MiB. Managers need more, because each former leader keeps a
+// pool of raft connections to the others.
+var allowances = map[string]float64{
+	"memory": 24, "goroutines": 24, "files": 12, "rules": 0,
+	"goroutines of warren-manager": 60, "files of warren-manager": 48,
+}
 
 // checkResources checks that the daemons use no more than at the beginning. Packet rules must not
 // be missing either.
@@ -214,7 +218,7 @@ func checkResources(t *timeline, report reporter) {
 	for _, name := range slices.Sorted(maps.Keys(t.after.figures)) {
 		kind, _, _ := strings.Cut(name, " ")
 		before, after := t.before.figures[name], t.after.figures[name]
-		if after > before+allowances[kind] || kind == "rules" && after < before {
+		if after > before+cmp.Or(allowances[name], allowances[kind]) || kind == "rules" && after < before {
 			report(t.after.at, "%s: %.0f at the beginning, %.0f at the end", name, before, after)
 		}
 	}
