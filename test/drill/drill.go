@@ -255,8 +255,9 @@ func (d *drill) conclude(ctx context.Context, failure error) error {
 	d.with(func(t *timeline) {
 		fmt.Printf("%s  %d faults, %d commands, %d requests, %d alerts, %d remedies.\n",
 			clock(d.now()), len(t.faults), len(t.commands), len(t.requests), len(t.alerts), len(t.trials))
-		if calm, all := t.calmRounds(); calm < all {
-			fmt.Printf("The host was overloaded in %d of %d rounds, in which checks 2 to 4 do not count.\n", all-calm, all)
+		if ignored := len(allViolations(t)) - len(found); ignored > 0 {
+			calm, all := t.calmRounds()
+			fmt.Printf("%d violations do not count, because the host was overloaded in %d of %d rounds.\n", ignored, all-calm, all)
 			if calm == 0 && failure == nil {
 				failure = errors.New("no round counts: stop other work on this host")
 			}
