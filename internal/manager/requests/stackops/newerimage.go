@@ -19,6 +19,11 @@ import (
 func keepNewerImage(s state.Snapshot, before *warrenv1.Service, spec *warrenv1.ServiceSpec, rollback bool) (*warrenv1.ServiceSpec, string) {
 	current := s.Revision(before.GetMeta().GetId(), before.GetRevision())
 	given, has := spec.GetTask().GetContainer().GetImage(), before.GetSpec().GetTask().GetContainer().GetImage()
+	// The deploy that a rollback undoes may have replaced the image of the automatic update.
+	previous := s.Revision(before.GetMeta().GetId(), before.GetPreviousRevision())
+	if rollback && current.GetChosenImage() == "" && tagged(given) != tagged(has) && previous.GetFailure() == "" {
+		current, has = previous, previous.GetTask().GetContainer().GetImage()
+	}
 	if current.GetChosenImage() == "" || given == has || specs.ImagePinned(spec) || tagged(given) != tagged(current.GetChosenImage()) {
 		return spec, ""
 	}
@@ -31,7 +36,7 @@ func keepNewerImage(s state.Snapshot, before *warrenv1.Service, spec *warrenv1.S
 	if sameTag {
 		return spec, ""
 	}
-	return spec, fmt.Sprintf("the service keeps %s, which an automatic update has installed, although the deploy names %s: `warrenctl service update %s --image %[2]s` returns to it",
+	return spec, fmt.Sprintf("the service keeps %s, which an automatic update has installed, instead of %s: `warrenctl service update %s --image %[2]s` returns to it",
 		short(has), short(given), spec.GetName())
 }
 

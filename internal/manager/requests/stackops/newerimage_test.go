@@ -1,0 +1,34 @@
+package stackops
+
+import (
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/cuemby/warren/internal/manager/state/statetest"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// The file names app:1.0.0, an automatic update has installed app:1.0.1, and the next deploy had a typo.
+func TestRollbackReturnsToImageOfAutomaticUpdate(t *testing.T) {
+	at := func(revision uint64, image string) *warrenv1.Service {
+		return statetest.Replicated("web", 1, func(s *warrenv1.Service) {
+			s.Revision, s.PreviousRevision, s.Spec.Task.Container.Image = revision, revision-1, image
+		})
+	}
+	updated, now := statetest.Revision(at(2, "app:1.0.1")), at(3, "app:1.0.l")
+	updated.ChosenImage = "app:1.0.0"
+	failed := proto.CloneOf(updated)
+	failed.Failure = "exit code 1"
+	for _, c := range []struct {
+		previous *warrenv1.Revision
+		rollback bool
+		want     string
+	}{{updated, true, "app:1.0.1"}, {updated, false, "app:1.0.0"}, {failed, true, "app:1.0.0"}} {
+		s := statetest.New(t, now, statetest.Revision(now), c.previous).Snapshot()
+		spec, _ := keepNewerImage(s, now, at(1, "app:1.0.0").GetSpec(), c.rollback)
+		if got := spec.GetTask().GetContainer().GetImage(); got != c.want {
+			t.Errorf("rollback %v, failure %q: got %s, want %s", c.rollback, c.previous.GetFailure(), got, c.want)
+		}
+	}
+}
