@@ -61,7 +61,11 @@ func (r Rules) Check(who caller.Caller, procedure string) error {
 	case who.Role == warrenv1.Role_ROLE_ANONYMOUS:
 		return refuse(connect.CodeUnauthenticated, "no certificate: run warrenctl on a manager's machine as root, or with a context from `warrenctl user create`")
 	}
-	return refuse(connect.CodePermissionDenied, "%s may not call %s: this needs the role %s", who, procedure, list(declared.GetRoles()))
+	needed := list(declared.GetRoles())
+	if pki.IsStackUser(who.Role) && !slices.ContainsFunc(declared.GetRoles(), pki.IsStackUser) {
+		needed += ", for the whole cluster"
+	}
+	return refuse(connect.CodePermissionDenied, "%s may not call %s: this needs the role %s", who, procedure, needed)
 }
 
 func refuse(code connect.Code, format string, args ...any) error {
@@ -86,7 +90,11 @@ func remedy(why error) string {
 func list(roles []warrenv1.Role) string {
 	names := make([]string, 0, len(roles))
 	for _, r := range roles {
-		names = append(names, pki.RoleName(r))
+		name := pki.RoleName(r)
+		if pki.IsStackUser(r) { // `user create` has no such role, but the flag --stack
+			name = strings.TrimPrefix(name, "stack-") + " of the stack"
+		}
+		names = append(names, name)
 	}
 	return strings.Join(names, " or ")
 }

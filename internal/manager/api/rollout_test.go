@@ -548,5 +548,5 @@ func TestExplainRemovedServiceWithKeptOutput(t *testing.T) {
 		refused(t, err, connect.CodePermissionDenied, "user ci may only use stack shop, and not service "+ref)
 	}
 	_, err := ask(node, "shop_db")
-	refused(t, err, connect.CodePermissionDenied, "and no node")
+	refused(t, err, connect.CodePermissionDenied, "may not ask about nodes")
 }

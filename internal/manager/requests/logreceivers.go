@@ -25,7 +25,8 @@ func (u StackUser) checkLogReceivers(before, after state.Snapshot) error {
 	}
 	for spec := range u.logSenders(after) {
 		if key := receiverKey(after, spec); key != "" && !used[key] {
-			return u.refuse("and %s may not send its logs to a new address (%s): ask an operator of the whole cluster to make this change; later deploys may contain it",
+			return u.refuse("and %s may not send its logs to a new address (%s; paths and proxies count, too): "+
+				"ask an operator of the whole cluster to make this change; later deploys may contain it",
 				spec.GetName(), strings.Join(logdriver.Origins(spec.GetTask().GetLog()), ", "))
 		}
 	}

@@ -186,10 +186,12 @@ func (o operator) checkAccess(what string, before, after *warrenv1.ServiceSpec, 
 		return nil
 	}
 	if len(o.reservedAccess(before.GetTask())) > 0 {
-		return refusal.Errorf(refusal.Forbidden, "%s has access to its nodes (%s), which this cluster reserves for admins: operators can only restart, scale and remove it, and change its limits and update settings: ask an admin to make this change",
+		return refusal.Errorf(refusal.Forbidden, "%s has access to its nodes (%s), which this cluster reserves for admins: "+
+			"operators can only restart, scale, roll back and remove it, and change its limits and --update-… flags: ask an admin to make this change",
 			what, strings.Join(access, ", "))
 	}
-	return refusal.Errorf(refusal.Forbidden, "%s would have access to its nodes (%s), which this cluster reserves for admins: remove these settings, or ask an admin to run the command; an admin can also offer a folder of the nodes as a volume",
+	return refusal.Errorf(refusal.Forbidden, "%s would have access to its nodes (%s), which this cluster reserves for admins: remove these settings, or ask an admin to run the command; "+
+		"an admin can also offer a folder of the nodes as a volume, and the setting docker-socket replaces a mount of Docker's socket",
 		what, strings.Join(access, ", "))
 }
 

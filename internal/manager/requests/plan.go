@@ -37,7 +37,7 @@ func (p *Plan) add(ctx context.Context, store *state.Store, build func(state.Sna
 	}
 	t := state.New(time.Now())
 	if err := build(s, t); err != nil {
-		return s, err
+		return s, HideHolder(ctx, s, err)
 	}
 	after, changes, err := s.DryRun(t)
 	if err != nil {

@@ -1,6 +1,7 @@
 package requests
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,8 +12,8 @@ import (
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/specs"
-	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -192,7 +193,7 @@ func (u StackUser) checkObject(s state.Snapshot, kind warrenv1.EventObject, ref 
 			return u.checkSchedule(s, ref)
 		}
 	}
-	return u.refuse("and no %s", texts.Enum(kind))
+	return u.refuse("and may not ask about nodes and volumes: `warrenctl why stack NAME` shows how they affect a stack")
 }
 
 // exists reports whether an object that can be explained has this name or id, or an id that starts so.
@@ -395,4 +396,20 @@ func files(options map[string]string) []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("the files %s (%s)", options["device"], options["type"])}
+}
+
+// HideHolder removes the name of another stack's service from the error of a stack's user, if the error
+// says that a port or a route belongs to this service. It returns other errors unchanged.
+func HideHolder(ctx context.Context, s state.Snapshot, err error) error {
+	who := caller.From(ctx)
+	told, is := errors.AsType[*refusal.Error](err)
+	if !is || told.Taken == nil || told.Taken.Holder == nil || !pki.IsStackUser(who.Role) {
+		return err
+	}
+	holder := told.Taken.Holder.GetSpec()
+	if StackUserOf(s, who).has(holder) {
+		return err
+	}
+	conflict := strings.Replace(told.Taken.Conflict, "service "+holder.GetName(), "a service outside your stacks", 1)
+	return refusal.Errorf(refusal.Exists, "%s: %s", conflict, told.Taken.Instead)
 }

@@ -41,7 +41,7 @@ func (w Writer) Do(ctx context.Context, build func(state.Snapshot, *state.Transa
 	for range maxAttempts {
 		transaction, s := state.New(time.Now()), w.Store.Snapshot()
 		if err := build(s, transaction); err != nil {
-			return s, err
+			return s, HideHolder(ctx, s, err)
 		}
 		if transaction.Len() == 0 {
 			return s, nil

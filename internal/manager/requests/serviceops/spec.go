@@ -2,6 +2,7 @@ package serviceops
 
 import (
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
@@ -118,6 +119,9 @@ func NewWarnings(s state.Snapshot, before, spec *warrenv1.ServiceSpec) []string 
 			all = append(all, fmt.Sprintf("node %s has a volume %s that the cluster does not know, so the service begins with an empty one: to use that data, remove the service, run `warrenctl volume adopt %[2]s`, and create the service again", s.Hostname(c.GetNodeId()), c.GetVolumeName()))
 		}
 	}
+	if warning := unpushedWarning(s, spec); warning != "" && warning != unpushedWarning(s, before) {
+		all = append(all, warning)
+	}
 	if warning := orderWarning(spec); warning != "" && warning != orderWarning(before) {
 		all = append(all, warning)
 	}
@@ -125,6 +129,24 @@ func NewWarnings(s state.Snapshot, before, spec *warrenv1.ServiceSpec) []string 
 		all = append(all, warning)
 	}
 	return all
+}
+
+// unpushedWarning returns a warning if other tags of a service's image were pushed to the cluster, but
+// not this one. The tag is then probably mistyped, and the same name in a registry belongs to a stranger.
+func unpushedWarning(s state.Snapshot, spec *warrenv1.ServiceSpec) string {
+	name, _, _ := strings.Cut(spec.GetTask().GetContainer().GetImage(), "@")
+	stack := spec.GetLabels()[specs.StackLabel]
+	if name == "" || !strings.Contains(path.Base(name), ":") || s.PushedFor(stack, name) != nil {
+		return ""
+	}
+	repository := specs.ImageRepository(name)
+	for image := range s.Images() {
+		if other := image.GetMeta().GetId(); specs.ImageRepository(other) == repository && s.PushedFor(stack, other) != nil {
+			return fmt.Sprintf("other tags of image %s were pushed to the cluster, but not this one, so the nodes ask the registry %s: "+
+				"`warrenctl image ls` lists the tags", name, specs.ImageRegistry(name))
+		}
+	}
+	return ""
 }
 
 // orderWarning returns a warning if the user has chosen that a new task starts before the old one

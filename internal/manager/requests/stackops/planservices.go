@@ -135,7 +135,7 @@ func (p *stackPlan) planService(ctx context.Context, service *plannedService) er
 	}
 	touched := state.New(time.Now())
 	if spec, err = serviceops.Admit(p.next, touched, service.before, spec); err != nil {
-		return p.refuseError(service.path, p.inFiles(err))
+		return p.refuseError(service.path, p.inFiles(requests.HideHolder(ctx, p.before, err)))
 	}
 	if p.rollbackOf == 0 { // a rollback must not fail: the deploy was accepted before
 		if err := serviceops.CheckAlerts(p.before, service.before.GetSpec(), spec); err != nil {
