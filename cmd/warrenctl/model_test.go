@@ -177,6 +177,8 @@ var shows = map[string][]string{
 	"why task":              {"web.1", "object", "name", "wanted"},
 	"why node":              {"n1", "object", "name", "wanted"},
 	"why schedule":          {"report", "object", "name", "wanted"},
+	"why stack":             {"shop", "object", "name", "condition"},
+	"why volume":            {"data", "object", "name", "condition"},
 	"why any":               {"web", "object", "name", "wanted"},
 	"logs":                  {"web", "time", "service", "task", "taskId", "node", "stream", "line"},
 	"events":                {"--filter type=service", "index", "time", "object", "objectId", "objectName", "action"},

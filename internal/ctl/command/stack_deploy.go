@@ -99,7 +99,7 @@ func (c *StackDeploy) Run(ctx context.Context, s *Session) error {
 	}
 
 	limits := c.limits(s)
-	if c.Atomic && limits.Timeout == 0 {
+	if limits.Undoes = c.Atomic; c.Atomic && limits.Timeout == 0 {
 		limits.Stall = stallLimit // otherwise a crash loop would never be rolled back
 	}
 	continues := fmt.Sprintf("Stopped watching; the deploy of %s continues. The same command watches it again.", c.Stack)

@@ -142,7 +142,7 @@ func (t *Tracker) stuck(why string) error {
 		said += ": " + reason
 	}
 	switch {
-	case t.removed:
+	case t.removed, t.limits.Undoes && !t.failed:
 		return errors.New(said)
 	case t.failed && t.runsToEnd():
 		return fmt.Errorf("%s; %s", said, t.runAgain())

@@ -52,6 +52,8 @@ type Limits struct {
 	Timeout time.Duration
 	// Stall limits the time without progress towards the requested state. 0: no limit.
 	Stall time.Duration
+	// Undoes is set if the command rolls back when a limit is reached.
+	Undoes bool
 }
 
 // Verdict is the result of watching a service up to now.

@@ -199,7 +199,7 @@ func (p System) warnings(f Facts, now time.Time) []string {
 		}
 	}
 	if len(away) > 0 {
-		said = append(said, fewOf(away)+": see `warrenctl why node NAME`")
+		said = append(said, fewOf(away)+": see `warrenctl why node "+strings.Fields(away[0])[0]+"`")
 	}
 	if p.CAExpires != nil {
 		switch left := p.CAExpires.Sub(now); {

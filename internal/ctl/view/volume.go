@@ -34,8 +34,12 @@ func Volumes(entries []*warrenv1.VolumeEntry, now time.Time) *output.Table {
 		spec := e.GetVolume().GetSpec()
 		var nodes []string
 		for _, c := range e.GetCopies() {
-			if !c.GetCopy().GetDeleting() && !c.GetCopy().GetSuperseded() {
-				nodes = append(nodes, nodeName(c.GetHostname(), c.GetCopy().GetNodeId()))
+			switch name := nodeName(c.GetHostname(), c.GetCopy().GetNodeId()); {
+			case c.GetCopy().GetDeleting():
+			case c.GetCopy().GetSuperseded():
+				nodes = append(nodes, name+"(old)")
+			default:
+				nodes = append(nodes, name)
 			}
 		}
 		kind := cell(cmp.Or(spec.GetOptions()["type"], VolumeDriver(spec)))

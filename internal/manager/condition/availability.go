@@ -297,9 +297,9 @@ func (v *survey) decide() (warrenv1.ConditionState, time.Time, []*warrenv1.Cause
 // progressCauses returns the steps that are in progress, or else how many tasks work.
 func (v *survey) progressCauses() []*warrenv1.Cause {
 	p := v.progress
-	count := fmt.Sprintf("%d of %s work", v.available, plural(int(p.GetDesired()), "task"))
-	if p.GetUpdated() < p.GetRunning() {
-		count = fmt.Sprintf("%d of %s are updated", p.GetUpdated(), plural(int(p.GetDesired()), "task"))
+	count := fmt.Sprintf("%d/%d tasks work", v.available, p.GetDesired())
+	if v.service.GetRollout().GetState() == warrenv1.RolloutState_ROLLOUT_STATE_RUNNING {
+		count = fmt.Sprintf("is being updated: %d/%d tasks have the new revision", p.GetUpdated(), p.GetDesired())
 	}
 	return append(v.steps.listFor(v.service), because(count, "")...)
 }

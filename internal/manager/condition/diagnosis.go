@@ -76,7 +76,7 @@ func (s Judge) outputCause(t *warrenv1.Task) (c cause, wrong bool) {
 	}
 	c = s.newCause(t)
 	c.rank, c.key, c.message = surroundings, "log driver", t.GetStatus().GetLogError()
-	c.remedy = fmt.Sprintf("check that the receiver runs and that node %s can reach it, or correct the options: `warrenctl service update %s --log-opt`; meanwhile, `warrenctl logs %[2]s` shows the output", s.NodeName(t.GetNodeId()), t.GetServiceName())
+	c.remedy = fmt.Sprintf("check that the receiver runs and that node %s can reach it, or correct the options: `warrenctl service update %s --log-opt KEY=VALUE`; meanwhile, `warrenctl logs %[2]s` shows the output", s.NodeName(t.GetNodeId()), t.GetServiceName())
 	return c, true
 }
 

@@ -49,7 +49,7 @@ func (s Judge) jobCauses(all *causes, job *warrenv1.Service, slots []slot.Slot) 
 	switch run.GetState() {
 	case warrenv1.JobState_JOB_STATE_FAILED:
 		if run.GetFailed() == 0 {
-			all.add(cause{rank: intended, key: "job", message: "the job " + run.GetMessage(), remedy: fmt.Sprintf("give it more time: `warrenctl service update %s --job-timeout`; then %s", name, again)})
+			all.add(cause{rank: intended, key: "job", message: "the job " + run.GetMessage(), remedy: fmt.Sprintf("give it more time: `warrenctl service update %s --job-timeout DURATION`; then %s", name, again)})
 		} else {
 			all.add(cause{rank: inProgress, key: "job", message: fmt.Sprintf("the job failed with exit code %d at %s", run.GetExitCode(), s.Time(run.GetEndedAt())), remedy: "correct what failed, and " + again})
 		}

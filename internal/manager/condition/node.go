@@ -96,14 +96,13 @@ func (s Judge) nodeCauses(n *warrenv1.Node) causes {
 // problems of the node.
 func (s Judge) machineCauses(n *warrenv1.Node) causes {
 	var all causes
-	name := s.NodeName(n.GetMeta().GetId())
 	status := n.GetStatus()
 	since := status.GetSince().AsTime().UnixNano()
 	switch status.GetState() {
 	case warrenv1.NodeState_NODE_STATE_DOWN:
 		all.add(cause{
 			rank: nodeDown, state: Down, at: since, message: "is down" + s.since(status.GetSince()) + reasonSuffix(status.GetMessage()),
-			remedy: fmt.Sprintf("start the machine and its warren-agent, and see that it reaches a manager; or remove it for good: `warrenctl node rm %s`", name),
+			remedy: fmt.Sprintf("start the machine and its warren-agent, and see that it reaches a manager; %s", s.removal(n)),
 		})
 	case warrenv1.NodeState_NODE_STATE_UNKNOWN, warrenv1.NodeState_NODE_STATE_DISCONNECTED:
 		state := Degraded
@@ -153,6 +152,17 @@ func (s Judge) machineCauses(n *warrenv1.Node) causes {
 		})
 	}
 	return all
+}
+
+// removal returns how a user can remove a node that is down.
+func (s Judge) removal(n *warrenv1.Node) string {
+	name := s.NodeName(n.GetMeta().GetId())
+	for c := range s.VolumeCopiesByNode(n.GetMeta().GetId()) {
+		if state.Usable(c) {
+			return "before you remove it for good, see which data would be lost: `warrenctl node rm --force --dry-run " + name + "`"
+		}
+	}
+	return "or remove it for good: `warrenctl node rm " + name + "`"
 }
 
 // drainCauses adds the tasks that are still on a drained node, with the reason why each of them is

@@ -16,28 +16,28 @@ import (
 // does not receive connections. The function remedy replaces the names in braces.
 var remedies = map[warrenv1.ReasonCode]string{
 	warrenv1.ReasonCode_REASON_CODE_IMAGE_UNAUTHORIZED:     "give the cluster a login that can read {image}: `warrenctl registry login {registry}`",
-	warrenv1.ReasonCode_REASON_CODE_IMAGE_NOT_FOUND:        "push {image}, or correct it: `warrenctl service update {service} --image`",
-	warrenv1.ReasonCode_REASON_CODE_IMAGE_NO_PLATFORM:      "build {image} for that platform, or run the service only on nodes of another platform: `warrenctl service update {service} --constraint-add`",
+	warrenv1.ReasonCode_REASON_CODE_IMAGE_NOT_FOUND:        "push {image}, or correct it: `warrenctl service update {service} --image IMAGE`",
+	warrenv1.ReasonCode_REASON_CODE_IMAGE_NO_PLATFORM:      "build {image} for that platform, or run the service only on nodes of another platform: `warrenctl service update {service} --constraint-add CONSTRAINT`",
 	warrenv1.ReasonCode_REASON_CODE_REGISTRY_UNREACHABLE:   "check that node {node} can reach the registry of {image}",
 	warrenv1.ReasonCode_REASON_CODE_REGISTRY_RATE_LIMITED:  "wait, use a mirror, or log in to an account with a higher limit: `warrenctl registry login {registry}`",
 	warrenv1.ReasonCode_REASON_CODE_IMAGE_PULL_FAILED:      "check that node {node} can reach the registry of {image}",
-	warrenv1.ReasonCode_REASON_CODE_PROGRAM_NOT_FOUND:      "use a program that exists in the image: `warrenctl service update {service} --entrypoint`, or --args if the image has no entrypoint",
-	warrenv1.ReasonCode_REASON_CODE_PROGRAM_NOT_EXECUTABLE: "use a program that the node can run: `warrenctl service update {service} --entrypoint`, or --args if the image has no entrypoint",
-	warrenv1.ReasonCode_REASON_CODE_MOUNT_SOURCE_MISSING:   "create it on node {node}, or correct the mount: `warrenctl service update {service} --mount-add`",
+	warrenv1.ReasonCode_REASON_CODE_PROGRAM_NOT_FOUND:      "use a program that exists in the image: `warrenctl service update {service} --entrypoint PROGRAM`, or --args if the image has no entrypoint",
+	warrenv1.ReasonCode_REASON_CODE_PROGRAM_NOT_EXECUTABLE: "use a program that the node can run: `warrenctl service update {service} --entrypoint PROGRAM`, or --args if the image has no entrypoint",
+	warrenv1.ReasonCode_REASON_CODE_MOUNT_SOURCE_MISSING:   "create it on node {node}, or correct the mount: `warrenctl service update {service} --mount-add MOUNT`",
 	warrenv1.ReasonCode_REASON_CODE_FILE_SERVER_FAILED:     "check that the file server runs, that node {node} can reach it, and that it gives this node access to the folder",
 	warrenv1.ReasonCode_REASON_CODE_DISK_FULL:              "free space on node {node}: `warrenctl system df` shows what uses it, and `warrenctl system prune` removes unused images",
 	warrenv1.ReasonCode_REASON_CODE_START_FAILED:           "solve the problem on node {node}, or change the service: `warrenctl service update {service}`",
-	warrenv1.ReasonCode_REASON_CODE_NOT_LISTENING:          "let the program listen on this port on all addresses (0.0.0.0), or correct the target port{exposed}: `warrenctl service update {service} --publish`",
-	warrenv1.ReasonCode_REASON_CODE_UNHEALTHY:              "read its output: `warrenctl service logs {service}`; or correct the health check: `warrenctl service update {service} {probe}`",
+	warrenv1.ReasonCode_REASON_CODE_NOT_LISTENING:          "let the program listen on this port on all addresses (0.0.0.0), or correct the target port{exposed}: `warrenctl service update {service} --publish-add PORT:TARGET`",
+	warrenv1.ReasonCode_REASON_CODE_UNHEALTHY:              "read its output: `warrenctl service logs {service}`; or correct the health check: `warrenctl service update {service} {probe} VALUE`",
 	warrenv1.ReasonCode_REASON_CODE_PROGRAM_EXITED:         "read its output: `warrenctl service logs {service}`; correct the error{rollback}",
 	warrenv1.ReasonCode_REASON_CODE_HOOK_FAILED:            "read its output: `warrenctl service logs {service}`; correct the command in {hook}{rollback}",
-	warrenv1.ReasonCode_REASON_CODE_OUT_OF_MEMORY:          "raise the limit: `warrenctl service update {service} --limit-memory`; or let the program use less memory",
+	warrenv1.ReasonCode_REASON_CODE_OUT_OF_MEMORY:          "raise the limit: `warrenctl service update {service} --limit-memory SIZE`; or let the program use less memory",
 }
 
 // These remedies replace the ones above in special cases, which the comments below describe.
 const (
 	// This remedy is for a task without a memory limit whose node ran out of memory.
-	reserveMemory = "reserve the memory that the task needs, so that it runs on a node with enough memory: `warrenctl service update {service} --reserve-memory`"
+	reserveMemory = "reserve the memory that the task needs, so that it runs on a node with enough memory: `warrenctl service update {service} --reserve-memory SIZE`"
 	// These remedies are for a container that lacks the interpreter of its program.
 	convertLineEnds    = "the script has Windows line ends (CRLF): convert them, for example with dos2unix, and build the image again"
 	useOtherLibc       = "the program was built for the C library of another distribution: build it for the C library of the image, or link it statically"
@@ -45,7 +45,7 @@ const (
 	// This remedy is for a program that ends with exit code 0, and is then started again.
 	keepRunning = "let the program keep running; or, if it should end after its work, restart it only after a failure: `warrenctl service update {service} --restart-condition on-failure`"
 	// This remedy is for a container that lacks the program of its health check.
-	probeFromOutside = "the image has no {program}, which the health check needs: use a probe that the node sends: `warrenctl service update {service} --health-http`, or --health-tcp, or --health-grpc"
+	probeFromOutside = "the image has no {program}, which the health check needs: use a probe that the node sends: `warrenctl service update {service} --health-http PORT/PATH`, or --health-tcp, or --health-grpc"
 )
 
 // remedy returns what a user can do about a task that does not run or serve, based on the reason.
@@ -135,7 +135,7 @@ const (
 	lookAtOverlay = "find out why the overlay of the node does not work: `warrenctl node describe NODE`"
 	// This remedy is for a service whose spec names no platforms. In this case, only the image
 	// limits the platforms.
-	buildForNodes = "build the image for the platform of the nodes, or add a node of the image's platform; if the nodes can run the image anyway: `warrenctl service update {service} --platform`"
+	buildForNodes = "build the image for the platform of the nodes, or add a node of the image's platform; if the nodes can run the image anyway: `warrenctl service update {service} --platform PLATFORM`"
 )
 
 // placementRemedies has, for each filter that can refuse a node, what a user can do so that the
@@ -146,14 +146,14 @@ var placementRemedies = map[warrenv1.NodeFilter]string{
 	warrenv1.NodeFilter_NODE_FILTER_DRAINED:       activate,
 	warrenv1.NodeFilter_NODE_FILTER_PLATFORM:      "add a node of this platform, or allow another platform",
 	warrenv1.NodeFilter_NODE_FILTER_AGENT_VERSION: "upgrade warren-agent on the nodes: `warrenctl node ls` shows their versions",
-	warrenv1.NodeFilter_NODE_FILTER_CONSTRAINT:    "give a node the label that the constraint requires: `warrenctl node update NODE --label-add KEY=VALUE`; or change the constraint: `warrenctl service update {service} --constraint-rm`",
+	warrenv1.NodeFilter_NODE_FILTER_CONSTRAINT:    "give a node the label that the constraint requires: `warrenctl node update NODE --label-add KEY=VALUE`; or change the constraint: `warrenctl service update {service} --constraint-rm CONSTRAINT`",
 	warrenv1.NodeFilter_NODE_FILTER_SUBNET:        lookAtOverlay,
 	warrenv1.NodeFilter_NODE_FILTER_OVERLAY:       lookAtOverlay,
-	warrenv1.NodeFilter_NODE_FILTER_PORT:          "add a node or scale the service down, because only one task on each node can use the port; or publish another port: `warrenctl service update {service} --publish`",
-	warrenv1.NodeFilter_NODE_FILTER_CPU:           "reserve less CPU (`warrenctl service update {service} --reserve-cpu`), scale a service down, or add a node",
-	warrenv1.NodeFilter_NODE_FILTER_MEMORY:        "reserve less memory (`warrenctl service update {service} --reserve-memory`), scale a service down, or add a node",
-	warrenv1.NodeFilter_NODE_FILTER_DEVICES:       "reserve fewer devices (`warrenctl service update {service} --generic-resource-add`), scale a service down, or add a node with such devices: `warrenctl node describe NODE` shows the devices of a node, which come from its CDI files",
-	warrenv1.NodeFilter_NODE_FILTER_MAX_PER_NODE:  "allow more tasks on each node (`warrenctl service update {service} --replicas-max-per-node`), or add a node",
+	warrenv1.NodeFilter_NODE_FILTER_PORT:          "add a node or scale the service down, because only one task on each node can use the port; or publish another port: `warrenctl service update {service} --publish-add PORT:TARGET`",
+	warrenv1.NodeFilter_NODE_FILTER_CPU:           "reserve less CPU (`warrenctl service update {service} --reserve-cpu CPUS`), scale a service down, or add a node",
+	warrenv1.NodeFilter_NODE_FILTER_MEMORY:        "reserve less memory (`warrenctl service update {service} --reserve-memory SIZE`), scale a service down, or add a node",
+	warrenv1.NodeFilter_NODE_FILTER_DEVICES:       "reserve fewer devices (`warrenctl service update {service} --generic-resource-add KIND=COUNT`), scale a service down, or add a node with such devices: `warrenctl node describe NODE` shows the devices of a node, which come from its CDI files",
+	warrenv1.NodeFilter_NODE_FILTER_MAX_PER_NODE:  "allow more tasks on each node (`warrenctl service update {service} --replicas-max-per-node NUMBER`), or add a node",
 }
 
 // These are the scheduler's filters in three groups. The first group is the easiest for a user who

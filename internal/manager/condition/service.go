@@ -430,7 +430,7 @@ func (s Judge) endpointCauses(all *causes, service *warrenv1.Service) {
 			all.add(cause{
 				rank: surroundings, key: "port " + port, objects: []string{s.NodeName(n.GetMeta().GetId())}, noun: "node",
 				message: fmt.Sprintf("the published port %s is %s's, and leads there and not to the service", port, program),
-				remedy:  fmt.Sprintf("stop that program there, or publish another port: `warrenctl service update %s --publish`", service.GetSpec().GetName()),
+				remedy:  fmt.Sprintf("stop that program there, or publish another port: `warrenctl service update %s --publish-add PORT:TARGET`", service.GetSpec().GetName()),
 			})
 		}
 	}

@@ -56,7 +56,7 @@ func (s Judge) ExplainStack(stack *warrenv1.Stack) *warrenv1.ExplainResponse {
 			})
 		}
 	}
-	res.Actual = fmt.Sprintf("%d as desired", len(services)-len(res.GetCauses()))
+	res.Actual = fmt.Sprintf("%d of %d are as desired", len(services)-len(res.GetCauses()), len(services))
 	return res
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -15,7 +16,7 @@ import (
 // OfVolume returns the condition of a volume. It is down if all its data is on nodes that are down.
 func (s Judge) OfVolume(volume *warrenv1.Volume) *warrenv1.Condition {
 	all, users := s.volumeCauses(volume)
-	c := s.fromCauses(all, volume.GetMeta().GetCreatedAt().AsTime())
+	c := s.fromCauses(all, time.Time{}) // nothing records when it became available
 	affect(c, s.affectedServices(users))
 	return c
 }
@@ -50,7 +51,14 @@ func (s Judge) volumeCauses(volume *warrenv1.Volume) (all causes, users []*warre
 	result := Down
 	for c := range s.VolumeCopies(volume.GetMeta().GetId()) {
 		switch {
-		case !state.Usable(c):
+		case c.GetDeleting():
+			continue
+		case c.GetSuperseded():
+			at := "--node " + s.NodeName(c.GetNodeId()) + " " + c.GetVolumeName()
+			all.add(cause{
+				rank: surroundings, message: "node " + s.NodeName(c.GetNodeId()) + " keeps the copy that a restore has replaced",
+				remedy: "to rescue its last changes, save it: `warrenctl volume backup " + at + " FILE`; then delete it: `warrenctl volume rm " + at + "`",
+			})
 			continue
 		case isDown(s.Node(c.GetNodeId())):
 			away = append(away, c)
@@ -122,6 +130,9 @@ func (s Judge) RestoreRemedy(c *warrenv1.VolumeCopy) string {
 		flags = ""
 	}
 	if !slot.Readable(s.Snapshot, b) {
+		if b.GetManager() == s.Hostname(c.GetNodeId()) {
+			return "" // the backup is away with the data
+		}
 		return fmt.Sprintf("start manager %s, because only its disk has %s", b.GetManager(), backup)
 	}
 	for other := range s.VolumeCopies(c.GetVolumeId()) {

@@ -357,7 +357,7 @@ func TestExplainCausesFromReasonCodes(t *testing.T) {
 		"data on a node that is down": {task(1, waits("text"), because(home(warrenv1.NodeFilter_NODE_FILTER_READY))), "web.1: text", "bring node n2 back"},
 		"empty volume instead":        {task(1, waits("text"), because(home(warrenv1.NodeFilter_NODE_FILTER_READY))), "web.1: text", "service update web --on-node-loss replace"},
 		"data on a drained node":      {task(1, waits("text"), because(home(warrenv1.NodeFilter_NODE_FILTER_DRAINED))), "web.1: text", "warrenctl node activate n2`; or move the data to another node: `warrenctl volume move pgdata --to NODE`"},
-		"data on a full node":         {task(1, waits("text"), because(home(warrenv1.NodeFilter_NODE_FILTER_MEMORY))), "web.1: text", "--reserve-memory`), scale a service down, or add a node; or move the data"},
+		"data on a full node":         {task(1, waits("text"), because(home(warrenv1.NodeFilter_NODE_FILTER_MEMORY))), "web.1: text", "--reserve-memory SIZE`), scale a service down, or add a node; or move the data"},
 		"data on two nodes": {task(1, waits("text"), because(&warrenv1.Reason{Code: warrenv1.ReasonCode_REASON_CODE_NO_NODE_FITS, Details: &warrenv1.Reason_Placement{
 			Placement: &warrenv1.PlacementReason{Nodes: 2, Refused: []*warrenv1.RefusedNodes{{Filter: warrenv1.NodeFilter_NODE_FILTER_VOLUME, Count: 2, Values: []string{"pgdata", "log"}}}},
 		}})), "web.1: text", "warrenctl volume move pgdata --to NODE"},

@@ -270,11 +270,14 @@ func lostData(j condition.Judge, node *warrenv1.Node, volumes []string) (lines [
 		if len(c.GetSlots()) > 0 {
 			line += ", and " + strings.Join(c.GetSlots(), ", ") + " starts with an empty volume"
 		}
-		if b := slot.LatestBackup(j.Snapshot, c.GetVolumeName(), c); b != nil {
+		switch b := slot.LatestBackup(j.Snapshot, c.GetVolumeName(), c); {
+		case b == nil:
+			line += "; no schedule has a backup of it"
+		case !slot.Readable(j.Snapshot, b):
+			line += "; its backups are only on the disk of manager " + b.GetManager() + ", which is away"
+		default:
 			line += fmt.Sprintf("; its last backup is from %s: `warrenctl volume restore %s --latest --replace --stop` restores it",
 				j.Time(b.GetAt()), c.GetVolumeName())
-		} else {
-			line += "; no schedule has a backup of it"
 		}
 		lines = append(lines, line)
 	}
