@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -54,7 +55,7 @@ func folders(t *testing.T) io.Reader {
 	go func() {
 		w, records := tar.NewWriter(to), map[string]string{"comment": strings.Repeat("x", 1_000_000)}
 		for i := range 1000 {
-			w.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: fmt.Sprint(i), Mode: 0o700, PAXRecords: records, Uid: os.Getuid(), Gid: os.Getgid()})
+			w.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: strconv.Itoa(i), Mode: 0o700, PAXRecords: records, Uid: os.Getuid(), Gid: os.Getgid()})
 		}
 		to.CloseWithError(w.Close())
 	}()

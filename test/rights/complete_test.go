@@ -101,12 +101,11 @@ func TestRolesTableInSecurityPage(t *testing.T) {
 		if !inManual {
 			continue
 		}
-		line := "| " + action
+		cells := []string{"| " + action}
 		for _, rank := range []string{"viewer", "operator", "admin", "shop", "deployer"} {
-			if line += " |"; r.allows(rank, "shop") {
-				line += " yes"
-			}
+			cells = append(cells, map[bool]string{true: " yes"}[r.allows(rank, "shop")])
 		}
+		line := strings.Join(cells, " |")
 		if lines[action] == "" {
 			lines[action], roles = line, roles+line+" |\n"
 		} else if lines[action] != line {

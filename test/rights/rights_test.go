@@ -30,11 +30,11 @@ func readRows(t *testing.T, path string) (rows []row) {
 	var macros []string
 	lines := strings.Split(string(text), "\n")
 	for i := 0; i < len(lines); i++ {
-		r, line := row{line: i + 1, heading: heading}, lines[i]
+		r, parts := row{line: i + 1, heading: heading}, []string{lines[i]}
 		for ; i+1 < len(lines) && strings.HasPrefix(lines[i+1], " "); i++ {
-			line += " " + strings.TrimSpace(lines[i+1])
+			parts = append(parts, strings.TrimSpace(lines[i+1]))
 		}
-		line = strings.NewReplacer(macros...).Replace(line)
+		line := strings.NewReplacer(macros...).Replace(strings.Join(parts, " "))
 		switch name, value, _ := strings.Cut(line, " = "); {
 		case strings.HasPrefix(line, "== "):
 			heading = line[len("== "):]

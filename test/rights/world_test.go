@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"encoding/base64"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"net/http/cookiejar"
 	"net/http/httptest"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -178,7 +178,7 @@ func (w *world) fill(text, stack string) string {
 		}
 		switch parts := variable.FindStringSubmatch(found); parts[1] {
 		case "n":
-			return fmt.Sprint(w.requests)
+			return strconv.Itoa(w.requests)
 		case "secret":
 			return secretValue
 		case "server":
@@ -194,7 +194,7 @@ func (w *world) fill(text, stack string) string {
 			return object.Status.ContainerStatus.ContainerID
 		case "version":
 			ask("GET " + parts[2])
-			return fmt.Sprint(object.Version.Index)
+			return strconv.FormatUint(object.Version.Index, 10)
 		case "exec":
 			ask(`POST /containers/$container(` + parts[2] + `)/exec {"Cmd": ["echo", "hello"], "AttachStdout": true}`)
 			return object.ID

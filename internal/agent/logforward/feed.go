@@ -165,7 +165,7 @@ func (f *feed) wait(err error) {
 	if f.losing {
 		problem += "; the oldest output is lost, because the task's log files are full"
 	}
-	f.log().Warn("the output of a task waits on this node", "error", err, answerOf(err), "losing", f.losing)
+	f.log().Warn("the output of a task waits on this node", slog.Any("error", err), answerOf(err), slog.Any("losing", f.losing))
 	f.lossReported = f.losing
 	f.setProblem(problem)
 }
@@ -295,7 +295,8 @@ func (f *feed) send(ctx context.Context, to sender, messages []message) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.count.Refused++; f.count.Refused == 1 {
-		f.log().Warn("a receiver does not accept a line of output; this and further such lines are left out", "error", err, answerOf(err))
+		f.log().Warn("a receiver does not accept a line of output; this and further such lines are left out",
+			slog.Any("error", err), answerOf(err))
 	}
 	return nil
 }

@@ -319,17 +319,6 @@ func copyText(c *warrenv1.NodeCopy) string {
 	return fmt.Sprintf("was copied, and its copy %s was refused", strings.TrimSpace(c.GetHostname()+" at "+c.GetAddr()))
 }
 
-func nodeColour(s warrenv1.NodeState) output.Colour {
-	switch s {
-	case warrenv1.NodeState_NODE_STATE_READY:
-		return output.Good
-	case warrenv1.NodeState_NODE_STATE_DOWN:
-		return output.Bad
-	default:
-		return output.Warning
-	}
-}
-
 func availabilityColour(a warrenv1.NodeAvailability) output.Colour {
 	switch a {
 	case warrenv1.NodeAvailability_NODE_AVAILABILITY_PAUSE, warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN:

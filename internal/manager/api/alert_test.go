@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -131,7 +132,7 @@ func TestReceiverRulesOfBothCalls(t *testing.T) {
 		{email("a@example.com", "mail:25", "warren"), "", "both a user and a password"},
 		{email("a@example.com", "mail:25", ""), "hidden", "both a user and a password"},
 	} {
-		t.Run(fmt.Sprint(i), func(t *testing.T) {
+		t.Run(strconv.Itoa(i), func(t *testing.T) {
 			s := serveSecrets(t)
 			ops, named := webhook("ops", s.createdReceiver("ops", hookURL)), proto.CloneOf(c.receiver)
 			if c.value != "" {

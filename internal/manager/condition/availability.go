@@ -210,7 +210,7 @@ func stoppedListening(t *warrenv1.Task) bool {
 // isFault reports whether a cause is a failure, and not a normal step of a start. `since` is the time
 // from which its slot has had no working task.
 func (v *survey) isFault(c cause, since time.Time) bool {
-	from := since
+	var from time.Time
 	switch {
 	case c.starting && v.progress.GetStuckAt() != nil:
 		from = v.progress.GetStuckAt().AsTime()

@@ -41,9 +41,10 @@ func onDownNode(t *warrenv1.Task) { t.NodeId = "n2" }
 func ended(s warrenv1.TaskState, before time.Duration) edit {
 	return func(t *warrenv1.Task) {
 		statetest.Ended(s, now.Add(-before))(t)
-		if s == shutdown || s == lost {
+		switch s {
+		case shutdown, lost:
 			t.Desired = warrenv1.DesiredState_DESIRED_STATE_SHUTDOWN
-		} else if s == failed {
+		case failed:
 			t.Status.Error = "exit code 1"
 		}
 	}
@@ -165,12 +166,12 @@ func onlyOn(node string) func(*warrenv1.Service) {
 	}
 }
 
-func affected(c *warrenv1.Condition) (text string) {
-	text = texts.Enum(c.GetState())
+func affected(c *warrenv1.Condition) string {
+	parts := []string{texts.Enum(c.GetState())}
 	for _, o := range c.GetAffected() {
-		text += fmt.Sprintf(", %s %s", o.GetName(), texts.Enum(o.GetState()))
+		parts = append(parts, o.GetName()+" "+texts.Enum(o.GetState()))
 	}
-	return text
+	return strings.Join(parts, ", ")
 }
 
 // The condition of a stack's service must not name the services of other stacks.

@@ -135,11 +135,9 @@ func (s Judge) RestoreRemedy(c *warrenv1.VolumeCopy) string {
 		}
 		return fmt.Sprintf("start manager %s, because only its disk has %s", b.GetManager(), backup)
 	}
-	for other := range s.VolumeCopies(c.GetVolumeId()) {
-		if other != c && state.Usable(other) {
-			flags += " --node " + s.NodeName(c.GetNodeId())
-			break
-		}
+	another := func(other *warrenv1.VolumeCopy) bool { return other != c && state.Usable(other) }
+	if slices.ContainsFunc(slices.Collect(s.VolumeCopies(c.GetVolumeId())), another) {
+		flags += " --node " + s.NodeName(c.GetNodeId())
 	}
 	return fmt.Sprintf("restore %s: `warrenctl volume restore %s --latest --replace%s`", backup, c.GetVolumeName(), flags)
 }

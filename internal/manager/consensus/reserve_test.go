@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"syscall"
 	"testing"
 
@@ -81,7 +82,7 @@ func TestReserveSurvivesRestartOnFullDisk(t *testing.T) {
 		_ = os.MkdirAll(filler, 0o700)
 		_ = os.WriteFile(filepath.Join(filler, "large"), make([]byte, 16<<20), 0o600)
 		for i := range 64 {
-			_ = os.WriteFile(filepath.Join(filler, fmt.Sprint(i)), nil, 0o600)
+			_ = os.WriteFile(filepath.Join(filler, strconv.Itoa(i)), nil, 0o600)
 		}
 	}
 	fill()

@@ -142,10 +142,11 @@ func (w *fieldWalk) message(empty proto.Message, path []protoreflect.FieldDescri
 			found = found.or(w.field(w.parse(empty, others), append(slices.Clone(path), field), spec))
 		}
 		name := fmt.Sprint(kind.Name(), ".", field.Name())
-		place := name
+		names := []string{name}
 		for _, outer := range slices.Backward(path) {
-			place += " in " + string(outer.Name())
+			names = append(names, string(outer.Name()))
 		}
+		place := strings.Join(names, " in ")
 		if w.declared[name].hostAccess {
 			w.reported[place] = w.reported[place] || found.hostAccess
 		}

@@ -3,6 +3,7 @@ package consensustest
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/cuemby/warren/internal/manager/consensus"
+	"github.com/cuemby/warren/internal/times"
 )
 
 // Disk is a disk in memory. It keeps its contents when the node that uses it is closed.
@@ -67,14 +69,14 @@ func (d *Disk) DelayVotes(delay time.Duration) { d.voteDelay.Store(int64(delay))
 
 // Set implements raft.StableStore.
 func (d *Disk) Set(key, value []byte) error {
-	time.Sleep(time.Duration(d.voteDelay.Load()))
+	times.Wait(context.Background(), time.Duration(d.voteDelay.Load()))
 	return d.InmemStore.Set(key, value)
 }
 
 // SetUint64 implements raft.StableStore.
 func (d *Disk) SetUint64(key []byte, value uint64) error {
 	if stored, _ := d.GetUint64(key); stored != value { // 0 if there is no value
-		time.Sleep(time.Duration(d.voteDelay.Load()))
+		times.Wait(context.Background(), time.Duration(d.voteDelay.Load()))
 	}
 	return d.InmemStore.SetUint64(key, value)
 }
