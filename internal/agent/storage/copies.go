@@ -146,10 +146,19 @@ func (c *Copies) apply(ctx context.Context, keep []*warrenv1.KeepImage) (complet
 	return complete, nil
 }
 
+// freeBesidePushed is the part of the disk that must stay free beside the copy of a pushed image.
+const freeBesidePushed = 0.05
+
 // get gets an image, unless the disk would become so full that images would have to be removed. The
 // image needs room for its layers, and, if a task needs it later, for the unpacked layers.
+//
+// No registry can replace a pushed image, so its copy may fill the disk about as far as a push may.
 func (c *Copies) get(ctx context.Context, image *warrenv1.KeepImage) error {
-	if err := c.Engine.CheckRoom(ctx, 3*image.GetSizeBytes(), 1-highWater); err != nil {
+	size, free := 3*image.GetSizeBytes(), 1-highWater
+	if image.GetWhole() {
+		size, free = image.GetSizeBytes(), freeBesidePushed
+	}
+	if err := c.Engine.CheckRoom(ctx, size, free); err != nil {
 		return err
 	}
 	if err := c.Engine.Copy(ctx, image.GetImage(), image.GetWhole()); err != nil {

@@ -76,10 +76,10 @@ func (e *copyEngine) Copy(_ context.Context, image string, _ bool) error {
 	return nil
 }
 
-func (e *copyEngine) CheckRoom(context.Context, uint64, float64) error {
+func (e *copyEngine) CheckRoom(_ context.Context, _ uint64, free float64) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.full {
+	if e.full && free > 0.1 { // a tenth of a full disk is free
 		return errors.New("no room")
 	}
 	return nil
@@ -137,4 +137,12 @@ func TestCopiesOfImages(t *testing.T) {
 			t.Errorf("without room: %v, missing %v", engine.stored, engine.missing)
 		}
 	})
+}
+
+func TestPushedImageCopiedToFullDisk(t *testing.T) {
+	engine := &copyEngine{stored: map[string]bool{}, full: true}
+	copies := NewCopies(engine, nil, slog.New(slog.DiscardHandler))
+	if err := copies.get(t.Context(), &warrenv1.KeepImage{Image: "app@pushed", Whole: true}); err != nil || !engine.stored["pushed"] {
+		t.Errorf("got %v, stored %v", err, engine.stored)
+	}
 }
