@@ -12,6 +12,8 @@ import (
 type loss struct {
 	leader raft.ServerID
 	cause  statev1.ElectionCause
+	// reported is set when Election has returned this loss.
+	reported bool
 }
 
 // leaderEnded records that the process of a leader has ended.
@@ -19,7 +21,7 @@ func (w *watcher) leaderEnded(id raft.ServerID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.lastLeader == id {
-		w.loss = loss{id, statev1.ElectionCause_ELECTION_CAUSE_LEADER_ENDED}
+		w.loss = loss{leader: id, cause: statev1.ElectionCause_ELECTION_CAUSE_LEADER_ENDED}
 	}
 }
 
@@ -30,8 +32,9 @@ func (w *watcher) recordLoss(n *Node, next raft.ServerID) {
 	case next != "" && next != n.id:
 		w.loss = loss{}
 	case before == "" || before == w.loss.leader: // the loss is already recorded
+	case before == n.id && w.loss.leader != "" && !w.loss.reported: // this node led too briefly to report the earlier loss
 	case before != n.id && time.Since(n.raft.LastContact()) > n.options.electionTimeout()/2: // another member may notice it first
-		w.loss = loss{before, statev1.ElectionCause_ELECTION_CAUSE_LEADER_SILENT}
+		w.loss = loss{leader: before, cause: statev1.ElectionCause_ELECTION_CAUSE_LEADER_SILENT}
 	default:
 		w.loss = loss{leader: before}
 	}
@@ -41,6 +44,7 @@ func (w *watcher) recordLoss(n *Node, next raft.ServerID) {
 // id of the previous leader, which is empty if this node knew none.
 func (n *Node) Election() (term uint64, cause statev1.ElectionCause, previous string) {
 	n.watcher.mu.Lock()
+	n.watcher.loss.reported = true
 	lost := n.watcher.loss
 	n.watcher.mu.Unlock()
 	term, cause = n.raft.CurrentTerm(), lost.cause
