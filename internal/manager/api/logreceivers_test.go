@@ -113,3 +113,21 @@ func TestLogReceiverRuleCoversSecretsAndSchedules(t *testing.T) {
 	_, err = s.deploy(req)
 	refused(t, err, connect.CodePermissionDenied, "shop_report may not send its logs to a new address")
 }
+
+func TestStackUserRollsBackToEarlierLogReceiver(t *testing.T) {
+	for earlier, allowed := range map[string]bool{"http://logs.test/push": true, `http://{{secret "shop_key"}}/push`: false} {
+		s := serveSecrets(t, statetest.Node("n1"))
+		for _, url := range []string{earlier, "http://other.test/push"} {
+			if _, err := s.deploy(loggingStack("k", "loki;loki-url="+url)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		s.asStackUser(stackOperator)
+		_, err := call(s, s.services.RollBackService, &warrenv1.RollBackServiceRequest{Ref: "shop_web"})
+		if !allowed {
+			refused(t, err, connect.CodePermissionDenied, "new address")
+		} else if err != nil {
+			t.Error(err)
+		}
+	}
+}

@@ -22,10 +22,26 @@ func (u StackUser) checkLogReceivers(before, after state.Snapshot) error {
 	used := map[string]bool{}
 	for spec := range u.logSenders(before) {
 		used[receiverKey(before, spec)] = true
+		// A rollback may return to the address of an earlier revision, unless its options use secrets:
+		// the user may have changed their values since.
+		service := before.ServiceByName(spec.GetName())
+		if service.GetSpec() != spec { // the job of a schedule
+			continue
+		}
+		for r := range before.Revisions(service.GetMeta().GetId()) {
+			plain := true
+			logdriver.Options(r.GetTask().GetLog().GetOptions()).Fill(func(logdriver.Placeholder) string {
+				plain = false
+				return ""
+			})
+			if plain {
+				used[receiverKey(before, &warrenv1.ServiceSpec{Task: r.GetTask()})] = true
+			}
+		}
 	}
 	for spec := range u.logSenders(after) {
 		if key := receiverKey(after, spec); key != "" && !used[key] {
-			return u.refuse("and %s may not send its logs to a new address (%s; paths and proxies count, too): "+
+			return u.refuse("and %s may not send its logs to a new address (%s), also not with a new path or proxy: "+
 				"ask an operator of the whole cluster to make this change; later deploys may contain it",
 				spec.GetName(), strings.Join(logdriver.Origins(spec.GetTask().GetLog()), ", "))
 		}

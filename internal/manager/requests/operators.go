@@ -102,10 +102,15 @@ func (o operator) checkChange(then state.Snapshot, change state.Change) error {
 			return err
 		}
 		sameLabels := maps.Equal(before.GetSpec().GetLabels(), after.GetSpec().GetLabels())
-		return o.checkAccess("schedule "+after.GetSpec().GetName(), before.GetSpec().GetJob(), after.GetSpec().GetJob(), sameLabels)
+		what, was, job := "schedule "+after.GetSpec().GetName(), before.GetSpec().GetJob(), after.GetSpec().GetJob()
+		return cmp.Or(o.checkAccess(what, was, job, sameLabels), o.checkNewMounts(what, was, job))
 	case *warrenv1.Service:
 		before, _ := change.Before.(*warrenv1.Service)
-		return o.checkAccess("service "+after.GetSpec().GetName(), before.GetSpec(), after.GetSpec(), true)
+		what := "service " + after.GetSpec().GetName()
+		return cmp.Or(o.checkAccess(what, before.GetSpec(), after.GetSpec(), true), o.checkNewMounts(what, before.GetSpec(), after.GetSpec()))
+	case *warrenv1.VolumeCopy:
+		before, _ := change.Before.(*warrenv1.VolumeCopy)
+		return o.checkRestore(before, after)
 	case *warrenv1.Volume:
 		folder := specs.NodeFolder(after.GetSpec().GetOptions())
 		if change.Before == nil && folder != "" && o.reserved && !admission.IsOffered(o.Snapshot, after.GetSpec().GetOptions()) {
@@ -187,7 +192,7 @@ func (o operator) checkAccess(what string, before, after *warrenv1.ServiceSpec, 
 	}
 	if len(o.reservedAccess(before.GetTask())) > 0 {
 		return refusal.Errorf(refusal.Forbidden, "%s has access to its nodes (%s), which this cluster reserves for admins: "+
-			"operators can only restart, scale, roll back and remove it, and change its limits and --update-… flags: ask an admin to make this change",
+			"operators can only restart, scale and remove it, and change its limits and --update-… flags: ask an admin to make this change",
 			what, strings.Join(access, ", "))
 	}
 	return refusal.Errorf(refusal.Forbidden, "%s would have access to its nodes (%s), which this cluster reserves for admins: remove these settings, or ask an admin to run the command; "+

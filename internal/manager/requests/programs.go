@@ -23,10 +23,11 @@ func Programs(s state.Snapshot) iter.Seq2[string, *warrenv1.TaskSpec] {
 
 // program is what a service or a schedule runs.
 type program struct {
-	name   string // such as "service web"
-	stack  string
-	task   *warrenv1.TaskSpec
-	author string // see AuthorOf
+	name    string // such as "service web"
+	service string // the name that templates of mounts use
+	stack   string
+	task    *warrenv1.TaskSpec
+	author  string // see AuthorOf
 	// replaced is set if a rollout replaces the program by the next program of the same service.
 	replaced  bool
 	scheduled bool
@@ -40,7 +41,10 @@ func programs(s state.Snapshot) iter.Seq[program] {
 				continue
 			}
 			spec, id := service.GetSpec(), service.GetMeta().GetId()
-			p := program{name: "service " + spec.GetName(), stack: spec.GetLabels()[specs.StackLabel], task: spec.GetTask(), author: AuthorOf(s.Revision(id, service.GetRevision()))}
+			p := program{
+				name: "service " + spec.GetName(), service: spec.GetName(), stack: spec.GetLabels()[specs.StackLabel],
+				task: spec.GetTask(), author: AuthorOf(s.Revision(id, service.GetRevision())),
+			}
 			if !yield(p) {
 				return
 			}

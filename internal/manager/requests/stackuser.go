@@ -265,7 +265,7 @@ func (u StackUser) checkChanges(before, after state.Snapshot, changes []state.Ch
 			if changed == nil {
 				changed = c.Before
 			}
-			return u.refuse("and this would change %s", state.KeyOf(changed).ID)
+			return u.refuse("and this would change %s, which is or would be outside them: ask an operator of the whole cluster", state.KeyOf(changed).ID)
 		}
 		for _, use := range u.foreign(after, c.After) {
 			if !allowed[use] {
