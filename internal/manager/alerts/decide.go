@@ -61,6 +61,7 @@ func decide(f finder, keys []string) (*state.Transaction, map[string]time.Time) 
 				// The remedy and the affected objects are determined when a message is sent.
 				alert := proto.CloneOf(p.Alert)
 				alert.Remedy, alert.Affected, alert.AffectedCount = "", nil, 0
+				dropMissingReceivers(all, alert)
 				alert.Since, alert.Pending = cmp.Or(p.GetSince(), timestamppb.New(f.now)), receiversOf(all, alert)
 				after.Alerts = append(after.Alerts, alert)
 			}
@@ -116,10 +117,24 @@ func (f *findings) end(alert *warrenv1.Alert, told []string) {
 // readdress removes the receivers that get no messages any more. It adds those that are not among
 // the names in `known`, because they are new or were paused, if the problem exists.
 func readdress(all []*warrenv1.AlertReceiver, known []string, alert *warrenv1.Alert) {
+	if dropMissingReceivers(all, alert) {
+		known = nil // the other receivers have not heard of the problem
+	}
 	alert.Pending = slices.DeleteFunc(receiversOf(all, alert), func(r string) bool {
 		return !slices.Contains(alert.GetPending(), r) && (slices.Contains(known, r) || alert.GetSolvedAt() != nil)
 	})
 	alert.Informed = slices.DeleteFunc(alert.GetInformed(), func(r string) bool { return !slices.Contains(alert.GetPending(), r) })
+}
+
+// dropMissingReceivers removes the receivers that an alert names if none of them exists, and reports
+// whether it did so. The alert then belongs to all receivers.
+func dropMissingReceivers(all []*warrenv1.AlertReceiver, alert *warrenv1.Alert) bool {
+	named := func(r *warrenv1.AlertReceiver) bool { return slices.Contains(alert.GetReceivers(), r.GetName()) }
+	if len(alert.GetReceivers()) == 0 || slices.ContainsFunc(all, named) {
+		return false
+	}
+	alert.Receivers = nil
+	return true
 }
 
 // receiversOf returns the names of the receivers that get messages about an alert. If none of the
