@@ -18,17 +18,21 @@ func SavedCopy(s state.Snapshot, b *warrenv1.ScheduledVolumeBackup) *warrenv1.Vo
 	if volume == nil {
 		return nil
 	}
-	var found *warrenv1.VolumeCopy
+	var copies []*warrenv1.VolumeCopy
 	for c := range s.VolumeCopies(volume.GetMeta().GetId()) {
 		if !state.Usable(c) || !strings.HasPrefix(c.GetNodeId(), b.GetNode()) && b.GetNode() != s.Hostname(c.GetNodeId()) {
 			continue
 		}
-		if found != nil {
-			return nil
-		}
-		found = c
+		copies = append(copies, c)
 	}
-	return found
+	if len(copies) > 1 {
+		// A machine that has joined again brings an old copy, which no task has used since.
+		copies = slices.DeleteFunc(copies, func(c *warrenv1.VolumeCopy) bool { return c.GetDataId() == "" && len(c.GetSlots()) == 0 })
+	}
+	if len(copies) != 1 {
+		return nil
+	}
+	return copies[0]
 }
 
 // checkCopy pauses a schedule that would replace the backups of a lost volume by backups of an

@@ -80,3 +80,18 @@ func TestBackupsOfNewCopyContinueAfterResume(t *testing.T) {
 		t.Errorf("got %v", f.schedule())
 	}
 }
+
+func TestBackupIgnoresCopyOfMachineThatJoinedAgain(t *testing.T) {
+	volume := &warrenv1.Volume{Meta: &warrenv1.Meta{Id: "v"}, Spec: &warrenv1.VolumeSpec{Name: "data"}}
+	on := func(node, data string, slots ...string) *warrenv1.VolumeCopy {
+		return &warrenv1.VolumeCopy{
+			Meta: &warrenv1.Meta{Id: state.VolumeCopyID("v", node)}, VolumeId: "v", VolumeName: "data", NodeId: node, DataId: data, Slots: slots,
+		}
+	}
+	for other, want := range map[*warrenv1.VolumeCopy]string{on("n1", ""): "n2", on("n1", "d1"): "", on("n1", "", "db.2"): ""} {
+		s := statetest.New(t, volume, other, on("n2", "d2", "db.1")).Snapshot()
+		if got := SavedCopy(s, &warrenv1.ScheduledVolumeBackup{Volume: "data"}).GetNodeId(); got != want {
+			t.Errorf("beside %v: got %q, want %q", other, got, want)
+		}
+	}
+}
