@@ -112,7 +112,7 @@ func (all causes) list() []*warrenv1.Cause {
 			message = strconv.Itoa(n) + " " + c.noun + "s: " + message
 		}
 		listed = append(listed, &warrenv1.Cause{
-			Message: texts.ShortDigests(message), Remedy: texts.ShortDigests(c.remedy),
+			Message: texts.ShortDigests(message), Remedy: shortDigestsInText(c.remedy),
 			Objects: c.objects[:min(len(c.objects), maxObjects)], Count: uint32(len(c.objects)),
 		})
 	}

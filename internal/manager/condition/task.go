@@ -34,6 +34,9 @@ func (s Judge) wantedOfTask(t *warrenv1.Task) string {
 
 func (s Judge) actualOfTask(t *warrenv1.Task) string {
 	status := t.GetStatus()
+	if slot.OnDownNode(s.Snapshot, t) {
+		return "unknown, because node " + s.NodeName(t.GetNodeId()) + " is down"
+	}
 	text := word(status.GetState().String(), "TASK_STATE_")
 	if t.GetNodeId() != "" {
 		text += " on node " + s.NodeName(t.GetNodeId())

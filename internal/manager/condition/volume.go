@@ -84,6 +84,17 @@ func (s Judge) volumeCauses(volume *warrenv1.Volume) (all causes, users []*warre
 		})
 		users = append(users, s.usersOf(c)...)
 	}
+	for schedule := range s.Schedules() {
+		if schedule.GetSpec().GetVolumeBackup().GetVolume() != volume.GetSpec().GetName() {
+			continue
+		}
+		if failed := s.FailedRun(schedule); failed != nil {
+			all.add(cause{
+				rank: surroundings, state: Degraded, remedy: failed.GetRemedy(),
+				message: "is not backed up: schedule " + schedule.GetMeta().GetId() + ": " + failed.GetMessage(),
+			})
+		}
+	}
 	return all, users
 }
 
@@ -106,9 +117,8 @@ func (s Judge) emptiedCause(c *warrenv1.VolumeCopy) (lost cause, is bool) {
 		if l := schedule.GetLostCopy(); specs.LostCopy(schedule) != "" && l.GetNewDataId() == c.GetDataId() {
 			return cause{
 				rank: nodeDown, state: Degraded, key: "emptied " + c.GetVolumeName(), at: l.GetAt().AsTime().UnixNano(),
-				message: fmt.Sprintf("volume %s began again empty, because its data was lost%s",
-					c.GetVolumeName(), texts.WithPrefix(" with node ", l.GetNode())),
-				remedy: fmt.Sprintf("%s; or accept the loss: `warrenctl schedule resume %s`", s.RestoreRemedy(c), schedule.GetMeta().GetId()),
+				message: "volume " + c.GetVolumeName() + " began again empty, because its data was lost with a node",
+				remedy:  fmt.Sprintf("%s; or accept the loss: `warrenctl schedule resume %s`", s.RestoreRemedy(c), schedule.GetMeta().GetId()),
 			}, true
 		}
 	}

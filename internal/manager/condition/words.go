@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -88,4 +89,13 @@ func by(who string) string {
 		return ""
 	}
 	return " by " + who
+}
+
+// shortDigestsInText shortens the digests in a remedy, except those in its commands, which need them.
+func shortDigestsInText(remedy string) string {
+	parts := strings.Split(remedy, "`")
+	for i := 0; i < len(parts); i += 2 {
+		parts[i] = texts.ShortDigests(parts[i])
+	}
+	return strings.Join(parts, "`")
 }
