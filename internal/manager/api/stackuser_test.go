@@ -55,7 +55,7 @@ func TestStackUserSeesAndChangesOnlyOwnStack(t *testing.T) {
 	moved := proto.CloneOf(s.store.Snapshot().ServiceByName("shop_web").GetSpec())
 	moved.Labels = map[string]string{specs.StackLabel: "blog"}
 	_, err = call(s, s.services.UpdateService, &warrenv1.UpdateServiceRequest{Ref: "shop_web", Spec: moved})
-	refused(t, err, connect.CodePermissionDenied, "would change")
+	refused(t, err, connect.CodePermissionDenied, "would move an object to another stack")
 
 	own := map[string]string{specs.StackLabel: "shop"}
 	backup := &warrenv1.ScheduledVolumeBackup{Volume: "shop_data", Backup: &warrenv1.ScheduledBackup{To: "/backups", Keep: 1, PassphraseSecret: "shop_key"}}

@@ -124,10 +124,24 @@ func (o operator) checkChange(then state.Snapshot, change state.Change) error {
 // or over a program that has access to its node: many programs run commands that are in their
 // configuration.
 func (o operator) checkValue(before, after *warrenv1.Secret) error {
-	id, what := after.GetMeta().GetId(), specs.SecretKindName(after.GetSpec().GetKind())+" "+after.GetSpec().GetName()
 	if specs.CurrentVersion(before).GetNumber() == specs.CurrentVersion(after).GetNumber() {
 		return nil
 	}
+	return o.checkNewValue(after)
+}
+
+// CheckNewValue returns an error if the caller may not change the value of a secret. Call it before a
+// new value is compared with the stored one: otherwise the answer would confirm a guessed value.
+func CheckNewValue(ctx context.Context, s state.Snapshot, secret *warrenv1.Secret) error {
+	who := caller.From(ctx)
+	if !isLimited(who.Role) {
+		return nil
+	}
+	return cmp.Or(checkSettingSecrets(s, s, state.Change{Before: secret}), operatorOf(s, who).checkNewValue(secret))
+}
+
+func (o operator) checkNewValue(secret *warrenv1.Secret) error {
+	id, what := secret.GetMeta().GetId(), specs.SecretKindName(secret.GetSpec().GetKind())+" "+secret.GetSpec().GetName()
 	if schedule := o.clusterBackupWith(id); schedule != "" {
 		return refusal.Errorf(refusal.Forbidden, "%s protects the backups of the cluster (schedule %s): only an admin can change it", what, schedule)
 	}

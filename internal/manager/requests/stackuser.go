@@ -261,11 +261,8 @@ func (u StackUser) checkChanges(before, after state.Snapshot, changes []state.Ch
 			if sameContent(c.Before, c.After) || u.renews(c) {
 				continue // the request only depends on the object, or renews the user's certificate
 			}
-			changed := c.After
-			if changed == nil {
-				changed = c.Before
-			}
-			return u.refuse("and this would change %s, which is or would be outside them: ask an operator of the whole cluster", state.KeyOf(changed).ID)
+			return u.refuse("and this would move an object to another stack, or change one there, such as a service that uses the same secret: " +
+				"ask an operator of the whole cluster")
 		}
 		for _, use := range u.foreign(after, c.After) {
 			if !allowed[use] {
@@ -357,7 +354,7 @@ func (u StackUser) foreign(s state.Snapshot, o state.Object) (uses []string) {
 		}
 		spec = o.GetSpec().GetJob()
 	case *warrenv1.Volume:
-		return files(o.GetSpec().GetOptions())
+		return append(files(o.GetSpec().GetOptions()), u.foreignName(o.GetSpec().GetName())...)
 	}
 	if spec == nil {
 		return nil
@@ -381,6 +378,9 @@ func (u StackUser) foreign(s state.Snapshot, o state.Object) (uses []string) {
 	}
 	for _, m := range spec.GetTask().GetContainer().GetMounts() {
 		uses = append(uses, files(m.GetVolume().GetOptions())...)
+		if name, err := specs.VolumeName(m, spec.GetName(), 1); err == nil && specs.IsNamedVolume(m) {
+			uses = append(uses, u.foreignName(name)...) // the first task creates a missing volume
+		}
 		for volume := range s.Volumes() {
 			if _, used := specs.UsesVolume(m, spec.GetName(), volume.GetSpec().GetName()); used && !u.has(volume.GetSpec()) {
 				uses = append(uses, "volume "+volume.GetSpec().GetName())
@@ -388,6 +388,15 @@ func (u StackUser) foreign(s state.Snapshot, o state.Object) (uses []string) {
 		}
 	}
 	return uses
+}
+
+// foreignName describes a volume whose name does not start with that of one of the user's stacks. If the
+// user could create such a volume, other services could later store their data in it without noticing.
+func (u StackUser) foreignName(volume string) []string {
+	if slices.ContainsFunc(u.stacks, func(stack string) bool { return strings.HasPrefix(volume, stack+"_") }) {
+		return nil
+	}
+	return []string{"volume " + volume}
 }
 
 // files returns what a volume with these options mounts, if other stacks can mount it too.

@@ -209,6 +209,9 @@ func (h *Handler) UpdateSecret(ctx context.Context, req *warrenv1.UpdateSecretRe
 		changed := false
 		updated = nil
 		if req.Value != nil {
+			if err := requests.CheckNewValue(ctx, s, secret); err != nil {
+				return err
+			}
 			if err := CheckValue(s, secret.GetSpec(), req.GetValue()); err != nil {
 				return err
 			}

@@ -139,6 +139,10 @@ func unpushedWarning(s state.Snapshot, spec *warrenv1.ServiceSpec) string {
 	if name == "" || !strings.Contains(path.Base(name), ":") || s.PushedFor(stack, name) != nil {
 		return ""
 	}
+	if s.PushedAs(name) != nil && stack == "" { // only operators of the cluster have services outside of stacks
+		return fmt.Sprintf("image %s was pushed for stack %s, and only its services use it: for this service, the nodes ask the registry %s",
+			name, s.PushedAs(name).GetStack(), specs.ImageRegistry(name))
+	}
 	repository := specs.ImageRepository(name)
 	for image := range s.Images() {
 		if other := image.GetMeta().GetId(); specs.ImageRepository(other) == repository && s.PushedFor(stack, other) != nil {
