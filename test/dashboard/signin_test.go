@@ -97,7 +97,7 @@ func TestTeamSignsIn(t *testing.T) {
 	b.click("Sign in again")
 	b.click("anna")
 	b.sees("4 of 4")
-	if n := b.count("main button, main input"); n != 0 {
+	if n := b.count("main button:not(th *, .copy), main input:not([type=search])"); n != 0 { // sorting changes nothing
 		t.Errorf("the page offers %d changes to a viewer", n)
 	}
 	b.click("Sign out")
