@@ -3,6 +3,7 @@ package overview
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -46,10 +47,10 @@ func TestLostNodeChangesTasksAndDependentServices(t *testing.T) {
 }
 
 // counter counts the views, because each of them asks for the managers.
-type counter int
+type counter struct{ atomic.Int32 }
 
 func (c *counter) Managers() ([]*warrenv1.Manager, error) {
-	*c++
+	c.Add(1)
 	return nil, nil
 }
 
@@ -65,12 +66,12 @@ func TestPagesShareViews(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		if computed != 1 {
-			t.Errorf("%d views were computed before the end of the pause, want 1", computed)
+		if computed.Load() != 1 {
+			t.Errorf("%d views were computed before the end of the pause, want 1", computed.Load())
 		}
 		time.Sleep(time.Minute)
-		if computed != 2 {
-			t.Errorf("%d views were computed, want 2", computed)
+		if computed.Load() != 2 {
+			t.Errorf("%d views were computed, want 2", computed.Load())
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
