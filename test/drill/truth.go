@@ -15,9 +15,9 @@ const (
 	// alertTime is how long requests may fail, or a node may have a fault, until an alert must have
 	// arrived: a minute more.
 	alertTime = showTime + time.Minute
-	// blindTime is how long the lists may fail during an outage.
+	// blindTime is how long commands such as `service ls` may fail during an outage.
 	blindTime = 30 * time.Second
-	// deliveryTime is how long an alert may be on its way.
+	// deliveryTime is how long an alert may take from the manager to the receiver.
 	deliveryTime = 2 * time.Second
 	// resultTime is how late an alert about a failed deploy or backup may arrive. The failure stays
 	// true after everything works again.

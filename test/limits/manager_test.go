@@ -100,7 +100,7 @@ func dockerService(containerSpec string) func(*testing.T) error {
 	}
 }
 
-// configure starts a manager with other settings.
+// configure starts a simulated cluster, and changes its settings with `edit`.
 func configure(t *testing.T, edit func(*warrenv1.ClusterSpec)) *simcluster.Cluster {
 	c := simcluster.Start(t)
 	spec := must(c.Client.Cluster.GetCluster(t.Context(), &warrenv1.GetClusterRequest{})).GetCluster().GetSpec()

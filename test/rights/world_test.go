@@ -118,7 +118,8 @@ func newWorld(t *testing.T) *world {
 }
 
 // startSignIn starts an identity provider, and reserves host access for admins. The returned function
-// signs a person in who has a role. All people have the name root.
+// signs in a person with the given role. Each person is named root at the provider, so that the tests
+// show whether this name gives them the rights of the user root.
 func (w *world) startSignIn() func(role string) *caller {
 	server := httptest.NewUnstartedServer(nil)
 	w.issuer = "http://" + server.Listener.Addr().String()

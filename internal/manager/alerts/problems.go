@@ -114,8 +114,8 @@ func (f *findings) describe(object warrenv1.EventObject, id, name string, receiv
 	f.about.Object, f.about.ObjectId, f.about.ObjectName, f.about.Receivers = object, id, name, receivers
 }
 
-// add adds a problem that is due now. Its kind is part of the alert's key, which webhooks receive: the
-// kinds of released versions must not change.
+// add adds a problem whose alert can be sent at once. `kind` is part of the alert's key, which
+// webhooks receive, so the kinds of released versions must not change.
 func (f *findings) add(kind, format string, args ...any) *problem {
 	p := &problem{proto.CloneOf(f.about), f.now}
 	p.Key, p.Problem = p.GetKey()+"/"+kind, fmt.Sprintf(format, args...)

@@ -66,7 +66,8 @@ func (r Reader) Open(ctx context.Context, schedule string, number uint64) (io.Re
 	return nil, fmt.Errorf("the secret %s does not contain its passphrase any more: restore the file with --passphrase-file", name)
 }
 
-// openFile opens the encrypted file of a run. If it is not here, openFile asks the manager that wrote it.
+// openFile opens the encrypted backup that a run has written. If this manager cannot read the file,
+// openFile requests it from the manager that wrote it.
 func (r Reader) openFile(ctx context.Context, schedule string, number uint64) (io.ReadCloser, error) {
 	file, err := r.OpenLocal(ctx, schedule, number)
 	_, run := r.find(schedule, number)

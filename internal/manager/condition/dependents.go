@@ -95,7 +95,7 @@ func (s Judge) dependents(service *warrenv1.Service) []*warrenv1.Service {
 	return all[1:]
 }
 
-// affectedServices returns the names and states of services, each only once.
+// affectedServices returns the name and the state of each given service. It skips duplicates and nil.
 func (s Judge) affectedServices(services []*warrenv1.Service) (objects []*warrenv1.AffectedObject) {
 	seen := map[*warrenv1.Service]bool{nil: true}
 	for _, service := range services {

@@ -101,14 +101,14 @@ func (s Judge) fromCauses(all causes, since time.Time) *warrenv1.Condition {
 	return s.condition(state, since, why)
 }
 
-// validUntil records that the condition c can change at a time in the future.
+// validUntil sets c.ValidUntil to `at`, unless `at` is in the past or c already expires earlier.
 func (s Judge) validUntil(c *warrenv1.Condition, at time.Time) {
 	if at.After(s.now) && (c.GetValidUntil() == nil || at.Before(c.GetValidUntil().AsTime())) {
 		c.ValidUntil = timestamppb.New(at)
 	}
 }
 
-// affect stores those of the objects in c that have a problem.
+// affect sets c.Affected to the objects that are degraded, down or failed, the worst first.
 func affect(c *warrenv1.Condition, objects []*warrenv1.AffectedObject) {
 	objects = slices.DeleteFunc(objects, func(o *warrenv1.AffectedObject) bool { return !specs.IsProblem(o.GetState()) })
 	slices.SortFunc(objects, func(a, b *warrenv1.AffectedObject) int {

@@ -106,7 +106,7 @@ func (s logSpace) measure() (r room, used int64, err error) {
 
 // boltSize returns the offset behind the last page that BoltDB has ever used. The size of the file
 // is up to 16 MiB more, and raftboltdb does not offer bbolt's Tx.Size. So boltSize reads the two meta
-// pages with which the file begins: see Meta in bbolt's internal/common/meta.go.
+// pages at the start of the file: see Meta in bbolt's internal/common/meta.go.
 func boltSize(file *os.File) (int64, error) {
 	const pageSizeAt, pagesAt = 24, 56
 	var meta [pagesAt + 8]byte

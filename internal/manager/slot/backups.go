@@ -47,7 +47,7 @@ func ofOtherCopy(s state.Snapshot, run *warrenv1.ScheduleRun, c *warrenv1.Volume
 	return false
 }
 
-// Readable reports whether the leader can probably read a backup now.
+// Readable reports whether a backup is on shared storage, or on the disk of a reachable manager.
 func Readable(s state.Snapshot, b *warrenv1.VolumeBackup) bool {
 	for m := range s.Members() {
 		if m.GetHostname() == b.GetManager() && m.GetUnreachableSince() == nil {
