@@ -12,7 +12,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/comparison.proto.
  */
 export const file_warren_v1_comparison: GenFile = /*@__PURE__*/
-  fileDesc("Chp3YXJyZW4vdjEvY29tcGFyaXNvbi5wcm90bxIJd2FycmVuLnYxIoQCChFSZXF1ZXN0Q29tcGFyaXNvbhIrCgdyb2xsb3V0GAEgASgLMhoud2FycmVuLnYxLkNvbXBhcmVkUm9sbG91dBIqCgd2ZXJkaWN0GAIgASgOMhkud2FycmVuLnYxLlJlcXVlc3RWZXJkaWN0EhQKDG5ld19yZXF1ZXN0cxgDIAEoBBISCgpuZXdfZmFpbGVkGAQgASgEEhQKDG9sZF9yZXF1ZXN0cxgFIAEoBBISCgpvbGRfZmFpbGVkGAYgASgEEg8KB2VhcmxpZXIYByABKAgSMQoNc3VzcGVjdF9zaW5jZRgIIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAibAoPQ29tcGFyZWRSb2xsb3V0EgwKBGZyb20YASABKAQSCgoCdG8YAiABKAQSLgoKc3RhcnRlZF9hdBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDwoHcmVzdW1lcxgEIAEoBCLfAQoNUmVxdWVzdENvdW50cxISCgpzZXJ2aWNlX2lkGAEgASgJEisKB3JvbGxvdXQYAiABKAsyGi53YXJyZW4udjEuQ29tcGFyZWRSb2xsb3V0Eg8KB3Byb2Nlc3MYAyABKAYSKQoHcGVyaW9kcxgEIAMoCzIYLndhcnJlbi52MS5SZXF1ZXN0UGVyaW9kEigKB2VhcmxpZXIYBSABKAsyFy53YXJyZW4udjEuUmVxdWVzdFRhbGx5EicKBmxhdGVzdBgGIAEoCzIXLndhcnJlbi52MS5SZXF1ZXN0VGFsbHkiagoNUmVxdWVzdFBlcmlvZBINCgVzaGFyZRgBIAEoDRIkCgNuZXcYAiABKAsyFy53YXJyZW4udjEuUmVxdWVzdFRhbGx5EiQKA29sZBgDIAEoCzIXLndhcnJlbi52MS5SZXF1ZXN0VGFsbHkitwEKDFJlcXVlc3RUYWxseRIQCghyZXF1ZXN0cxgBIAEoBBIOCgZmYWlsZWQYAiABKAQSDQoFeW91bmcYAyABKAQSDwoHZXhjdXNlZBgEIAEoBBI1CgdjbGllbnRzGAUgAygLMiQud2FycmVuLnYxLlJlcXVlc3RUYWxseS5DbGllbnRzRW50cnkaLgoMQ2xpZW50c0VudHJ5EgsKA2tleRgBIAEoDRINCgV2YWx1ZRgCIAEoBDoCOAEqWgoMUmVxdWVzdENoZWNrEh0KGVJFUVVFU1RfQ0hFQ0tfVU5TUEVDSUZJRUQQABIUChBSRVFVRVNUX0NIRUNLX09OEAESFQoRUkVRVUVTVF9DSEVDS19PRkYQAirnAQoOUmVxdWVzdFZlcmRpY3QSHwobUkVRVUVTVF9WRVJESUNUX1VOU1BFQ0lGSUVEEAASGwoXUkVRVUVTVF9WRVJESUNUX1RPT19GRVcQARIdChlSRVFVRVNUX1ZFUkRJQ1RfTk9UX1dPUlNFEAISGwoXUkVRVUVTVF9WRVJESUNUX1NVU1BFQ1QQAxIZChVSRVFVRVNUX1ZFUkRJQ1RfV09SU0UQBBIfChtSRVFVRVNUX1ZFUkRJQ1RfRkVXX0NMSUVOVFMQBRIfChtSRVFVRVNUX1ZFUkRJQ1RfT0xEX0ZBSUxJTkcQBkIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_timestamp]);
+  fileDesc("Chp3YXJyZW4vdjEvY29tcGFyaXNvbi5wcm90bxIJd2FycmVuLnYxIoQCChFSZXF1ZXN0Q29tcGFyaXNvbhIrCgdyb2xsb3V0GAEgASgLMhoud2FycmVuLnYxLkNvbXBhcmVkUm9sbG91dBIqCgd2ZXJkaWN0GAIgASgOMhkud2FycmVuLnYxLlJlcXVlc3RWZXJkaWN0EhQKDG5ld19yZXF1ZXN0cxgDIAEoBBISCgpuZXdfZmFpbGVkGAQgASgEEhQKDG9sZF9yZXF1ZXN0cxgFIAEoBBISCgpvbGRfZmFpbGVkGAYgASgEEg8KB2VhcmxpZXIYByABKAgSMQoNc3VzcGVjdF9zaW5jZRgIIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAibAoPQ29tcGFyZWRSb2xsb3V0EgwKBGZyb20YASABKAQSCgoCdG8YAiABKAQSLgoKc3RhcnRlZF9hdBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDwoHcmVzdW1lcxgEIAEoBCpaCgxSZXF1ZXN0Q2hlY2sSHQoZUkVRVUVTVF9DSEVDS19VTlNQRUNJRklFRBAAEhQKEFJFUVVFU1RfQ0hFQ0tfT04QARIVChFSRVFVRVNUX0NIRUNLX09GRhACKucBCg5SZXF1ZXN0VmVyZGljdBIfChtSRVFVRVNUX1ZFUkRJQ1RfVU5TUEVDSUZJRUQQABIbChdSRVFVRVNUX1ZFUkRJQ1RfVE9PX0ZFVxABEh0KGVJFUVVFU1RfVkVSRElDVF9OT1RfV09SU0UQAhIbChdSRVFVRVNUX1ZFUkRJQ1RfU1VTUEVDVBADEhkKFVJFUVVFU1RfVkVSRElDVF9XT1JTRRAEEh8KG1JFUVVFU1RfVkVSRElDVF9GRVdfQ0xJRU5UUxAFEh8KG1JFUVVFU1RfVkVSRElDVF9PTERfRkFJTElORxAGQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_timestamp]);
 
 /**
  * How many web requests have failed with the new and with the old revision during a rollout. The
@@ -108,134 +108,6 @@ export type ComparedRollout = Message<"warren.v1.ComparedRollout"> & {
  */
 export const ComparedRolloutSchema: GenMessage<ComparedRollout> = /*@__PURE__*/
   messageDesc(file_warren_v1_comparison, 1);
-
-/**
- * The web requests that one warren-ingress process has sent to the tasks of a service during a
- * rollout. It replaces the earlier counts of this process.
- *
- * @generated from message warren.v1.RequestCounts
- */
-export type RequestCounts = Message<"warren.v1.RequestCounts"> & {
-  /**
-   * @generated from field: string service_id = 1;
-   */
-  serviceId: string;
-
-  /**
-   * @generated from field: warren.v1.ComparedRollout rollout = 2;
-   */
-  rollout?: ComparedRollout | undefined;
-
-  /**
-   * A random number that identifies the process.
-   *
-   * @generated from field: fixed64 process = 3;
-   */
-  process: bigint;
-
-  /**
-   * @generated from field: repeated warren.v1.RequestPeriod periods = 4;
-   */
-  periods: RequestPeriod[];
-
-  /**
-   * The requests of the old revision in the last minutes in which it had any.
-   *
-   * @generated from field: warren.v1.RequestTally earlier = 5;
-   */
-  earlier?: RequestTally | undefined;
-
-  /**
-   * The last few requests of `earlier`. Only `requests` and `failed` are set.
-   *
-   * @generated from field: warren.v1.RequestTally latest = 6;
-   */
-  latest?: RequestTally | undefined;
-};
-
-/**
- * Describes the message warren.v1.RequestCounts.
- * Use `create(RequestCountsSchema)` to create a new message.
- */
-export const RequestCountsSchema: GenMessage<RequestCounts> = /*@__PURE__*/
-  messageDesc(file_warren_v1_comparison, 2);
-
-/**
- * The requests that began while the new revision received a certain share of them.
- *
- * @generated from message warren.v1.RequestPeriod
- */
-export type RequestPeriod = Message<"warren.v1.RequestPeriod"> & {
-  /**
-   * In percent, rounded. 100 only if the old revision received no requests.
-   *
-   * @generated from field: uint32 share = 1;
-   */
-  share: number;
-
-  /**
-   * @generated from field: warren.v1.RequestTally new = 2;
-   */
-  new?: RequestTally | undefined;
-
-  /**
-   * @generated from field: warren.v1.RequestTally old = 3;
-   */
-  old?: RequestTally | undefined;
-};
-
-/**
- * Describes the message warren.v1.RequestPeriod.
- * Use `create(RequestPeriodSchema)` to create a new message.
- */
-export const RequestPeriodSchema: GenMessage<RequestPeriod> = /*@__PURE__*/
-  messageDesc(file_warren_v1_comparison, 3);
-
-/**
- * The requests of one revision.
- *
- * @generated from message warren.v1.RequestTally
- */
-export type RequestTally = Message<"warren.v1.RequestTally"> & {
-  /**
-   * @generated from field: uint64 requests = 1;
-   */
-  requests: bigint;
-
-  /**
-   * @generated from field: uint64 failed = 2;
-   */
-  failed: bigint;
-
-  /**
-   * How many of `requests` went to tasks in their first seconds. Only for the new revision.
-   *
-   * @generated from field: uint64 young = 3;
-   */
-  young: bigint;
-
-  /**
-   * How many of `failed` went to tasks that had only just started. Only for the new revision.
-   *
-   * @generated from field: uint64 excused = 4;
-   */
-  excused: bigint;
-
-  /**
-   * The failed requests that are not excused, for the clients with the most of them. The key is a
-   * hash of the client's address, which is too short to identify the address.
-   *
-   * @generated from field: map<uint32, uint64> clients = 5;
-   */
-  clients: { [key: number]: bigint };
-};
-
-/**
- * Describes the message warren.v1.RequestTally.
- * Use `create(RequestTallySchema)` to create a new message.
- */
-export const RequestTallySchema: GenMessage<RequestTally> = /*@__PURE__*/
-  messageDesc(file_warren_v1_comparison, 4);
 
 /**
  * Whether web requests decide about a rollout.
