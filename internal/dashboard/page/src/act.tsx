@@ -12,10 +12,10 @@ import {
 import { signal, useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import { explain, transport } from "./api.ts";
+import { explain, message, transport } from "./api.ts";
 import { access } from "./gen/warren/v1/access_pb.ts";
 import { role } from "./state.ts";
-import { Failure, Loaded, message } from "./ui.tsx";
+import { Failure, Loaded } from "./ui.tsx";
 
 interface Change {
 	title: string;

@@ -137,6 +137,10 @@ export const tasks = createClient(TaskService, transport);
 export const volumes = createClient(VolumeService, transport);
 export { transport };
 
+// message returns the text of an error, without Connect's code in front.
+export const message = (error: unknown) =>
+	(error instanceof Error ? error.message : String(error)).replace(/^\[\w+\] /, "");
+
 // all loads every page of a list.
 export async function all<P extends { nextPageToken: string }, T>(
 	load: (pageToken: string) => Promise<P>,

@@ -4,13 +4,13 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { Link } from "wouter-preact";
-import { events } from "./api.ts";
+import { events, message } from "./api.ts";
 import { pathOf } from "./condition.tsx";
 import { type Event, EventObject, type WatchEventsRequestSchema } from "./gen/warren/v1/event_pb.ts";
 import { connections, now } from "./state.ts";
 import { Table } from "./table.tsx";
 import { millis, shortDigests, word } from "./text.ts";
-import { Age, Failure, message } from "./ui.tsx";
+import { Age, Failure } from "./ui.tsx";
 
 // day is the time that the page looks back, in ms. Managers keep the last 10,000 events.
 const day = 24 * 3600 * 1000;

@@ -3,11 +3,11 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { useSearchParams } from "wouter-preact";
-import { logs } from "./api.ts";
+import { logs, message } from "./api.ts";
 import { LogLevel, type LogLine, OutputStream } from "./gen/warren/v1/log_pb.ts";
 import { connections, now } from "./state.ts";
 import { bytes, hue, millis } from "./text.ts";
-import { Failure, message } from "./ui.tsx";
+import { Failure } from "./ui.tsx";
 
 // maxLines limits how many lines the page keeps.
 const maxLines = 5000;

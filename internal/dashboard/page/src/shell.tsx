@@ -3,9 +3,9 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
-import { exec } from "./api.ts";
+import { exec, message } from "./api.ts";
 import type { ExecTaskRequestSchema } from "./gen/warren/v1/exec_pb.ts";
-import { Failure, message } from "./ui.tsx";
+import { Failure } from "./ui.tsx";
 
 type Request = MessageInitShape<typeof ExecTaskRequestSchema>;
 

@@ -2,7 +2,7 @@
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { computed, signal } from "@preact/signals";
-import { overview } from "./api.ts";
+import { message, overview } from "./api.ts";
 import { Role } from "./gen/warren/v1/access_pb.ts";
 import { ConditionSchema, ConditionState } from "./gen/warren/v1/condition_pb.ts";
 import { NodeState } from "./gen/warren/v1/node_pb.ts";
@@ -15,7 +15,6 @@ import type {
 	VolumeSummary,
 } from "./gen/warren/v1/overview_pb.ts";
 import { RolloutState } from "./gen/warren/v1/service_pb.ts";
-import { message } from "./ui.tsx";
 
 // The maps change in place. `version` increases with each message, and views read it to follow.
 const nodeMap = new Map<string, NodeSummary>();

@@ -5,6 +5,7 @@ import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useMemo, useRef } from "preact/hooks";
 import { Link } from "wouter-preact";
+import { message } from "./api.ts";
 import { connected, connections, tick } from "./state.ts";
 import { ago, moment, shortDigests, shortImage } from "./text.ts";
 
@@ -118,10 +119,6 @@ export function Failure({ text }: { text: string }) {
 		</p>
 	);
 }
-
-// message returns the text of an error, without Connect's code in front.
-export const message = (error: unknown) =>
-	(error instanceof Error ? error.message : String(error)).replace(/^\[\w+\] /, "");
 
 // marked shows what stands between backticks as code.
 export const marked = (text: string) =>

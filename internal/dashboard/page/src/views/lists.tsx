@@ -2,7 +2,7 @@
 import { useSignal } from "@preact/signals";
 import { Link } from "wouter-preact";
 import { Act } from "../act.tsx";
-import { all, networks, routes, schedules, secrets } from "../api.ts";
+import { all, message, networks, routes, schedules, secrets } from "../api.ts";
 import { rank, StateBadge } from "../condition.tsx";
 import { useChanges } from "../events.tsx";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
@@ -13,7 +13,7 @@ import { SecretKind } from "../gen/warren/v1/secret_pb.ts";
 import { allServices, findService } from "../state.ts";
 import { Table } from "../table.tsx";
 import { millis, moment, word } from "../text.ts";
-import { Age, Failure, Loaded, marked, message, Notices, Page, ServiceLink, Site } from "../ui.tsx";
+import { Age, Failure, Loaded, marked, Notices, Page, ServiceLink, Site } from "../ui.tsx";
 import { RunState } from "./objects.tsx";
 
 export function Schedules() {
