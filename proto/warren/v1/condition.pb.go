@@ -106,7 +106,9 @@ type Condition struct {
 	// The number of these objects.
 	AffectedCount uint32 `protobuf:"varint,6,opt,name=affected_count,json=affectedCount,proto3" json:"affected_count,omitempty"`
 	// Set if the condition can change at this time, even if nothing else changes.
-	ValidUntil    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=valid_until,json=validUntil,proto3" json:"valid_until,omitempty"`
+	ValidUntil *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=valid_until,json=validUntil,proto3" json:"valid_until,omitempty"`
+	// With CONDITION_STATE_FAILED: a user has stopped the job, so nobody needs to act.
+	Stopped       bool `protobuf:"varint,8,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -190,6 +192,13 @@ func (x *Condition) GetValidUntil() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Condition) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
 type AffectedObject struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Object        EventObject            `protobuf:"varint,1,opt,name=object,proto3,enum=warren.v1.EventObject" json:"object,omitempty"`
@@ -254,7 +263,7 @@ var File_warren_v1_condition_proto protoreflect.FileDescriptor
 
 const file_warren_v1_condition_proto_rawDesc = "" +
 	"\n" +
-	"\x19warren/v1/condition.proto\x12\twarren.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15warren/v1/event.proto\"\xb9\x02\n" +
+	"\x19warren/v1/condition.proto\x12\twarren.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15warren/v1/event.proto\"\xd3\x02\n" +
 	"\tCondition\x12/\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x19.warren.v1.ConditionStateR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
@@ -263,7 +272,8 @@ const file_warren_v1_condition_proto_rawDesc = "" +
 	"\baffected\x18\x05 \x03(\v2\x19.warren.v1.AffectedObjectR\baffected\x12%\n" +
 	"\x0eaffected_count\x18\x06 \x01(\rR\raffectedCount\x12;\n" +
 	"\vvalid_until\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"validUntil\"\x85\x01\n" +
+	"validUntil\x12\x18\n" +
+	"\astopped\x18\b \x01(\bR\astopped\"\x85\x01\n" +
 	"\x0eAffectedObject\x12.\n" +
 	"\x06object\x18\x01 \x01(\x0e2\x16.warren.v1.EventObjectR\x06object\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12/\n" +

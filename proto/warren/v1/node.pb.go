@@ -597,7 +597,9 @@ type NodeStatus struct {
 	// scheduler's last choice. While the node is not ready, these are its last known faults.
 	Faults []*NodeFault `protobuf:"bytes,13,rep,name=faults,proto3" json:"faults,omitempty"`
 	// For a node that is disconnected: the whole machine shuts down or reboots, not only its agent.
-	ShuttingDown  bool `protobuf:"varint,14,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"`
+	ShuttingDown bool `protobuf:"varint,14,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"`
+	// When a fault last ended.
+	FaultEndedAt  *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=fault_ended_at,json=faultEndedAt,proto3" json:"fault_ended_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -730,6 +732,13 @@ func (x *NodeStatus) GetShuttingDown() bool {
 	return false
 }
 
+func (x *NodeStatus) GetFaultEndedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FaultEndedAt
+	}
+	return nil
+}
+
 // Something that does not work on a node whose agent is connected.
 type NodeFault struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -844,7 +853,11 @@ type NodeFileSystem struct {
 	TotalInodes uint64 `protobuf:"varint,5,opt,name=total_inodes,json=totalInodes,proto3" json:"total_inodes,omitempty"`
 	FreeInodes  uint64 `protobuf:"varint,6,opt,name=free_inodes,json=freeInodes,proto3" json:"free_inodes,omitempty"`
 	// The agent cannot write to it, for example because the kernel has found errors.
-	ReadOnly      bool `protobuf:"varint,7,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	ReadOnly bool `protobuf:"varint,7,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	// containerd stores images and containers here.
+	Images bool `protobuf:"varint,8,opt,name=images,proto3" json:"images,omitempty"`
+	// The free space that only root can use.
+	ReservedBytes uint64 `protobuf:"varint,9,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -926,6 +939,20 @@ func (x *NodeFileSystem) GetReadOnly() bool {
 		return x.ReadOnly
 	}
 	return false
+}
+
+func (x *NodeFileSystem) GetImages() bool {
+	if x != nil {
+		return x.Images
+	}
+	return false
+}
+
+func (x *NodeFileSystem) GetReservedBytes() uint64 {
+	if x != nil {
+		return x.ReservedBytes
+	}
+	return 0
 }
 
 // The secrets that a node has received since it joined, also for tasks that do not exist any more.
@@ -2480,7 +2507,7 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"ipv6_range\x18\x06 \x01(\tB\a\xbaH\x04r\x02\x18+R\tipv6Range\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc4\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x86\x05\n" +
 	"\n" +
 	"NodeStatus\x12*\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x14.warren.v1.NodeStateR\x05state\x120\n" +
@@ -2497,7 +2524,8 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\vunreachable\x18\v \x01(\bR\vunreachable\x12\x1c\n" +
 	"\tanswering\x18\f \x01(\bR\tanswering\x12,\n" +
 	"\x06faults\x18\r \x03(\v2\x14.warren.v1.NodeFaultR\x06faults\x12#\n" +
-	"\rshutting_down\x18\x0e \x01(\bR\fshuttingDown\"\xa2\x02\n" +
+	"\rshutting_down\x18\x0e \x01(\bR\fshuttingDown\x12@\n" +
+	"\x0efault_ended_at\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampR\ffaultEndedAt\"\xa2\x02\n" +
 	"\tNodeFault\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.warren.v1.NodeFaultKindR\x04kind\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1f\n" +
@@ -2506,7 +2534,7 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\fclock_offset\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\vclockOffset\x12\x1c\n" +
 	"\treporters\x18\x05 \x03(\tR\treporters\x12\x1c\n" +
 	"\tconfirmed\x18\x06 \x01(\bR\tconfirmed\x12\x1a\n" +
-	"\bisolated\x18\a \x01(\bR\bisolated\"\x80\x02\n" +
+	"\bisolated\x18\a \x01(\bR\bisolated\"\xbf\x02\n" +
 	"\x0eNodeFileSystem\x12)\n" +
 	"\vmount_point\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\x80 R\n" +
 	"mountPoint\x12\"\n" +
@@ -2518,7 +2546,9 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\ftotal_inodes\x18\x05 \x01(\x04R\vtotalInodes\x12\x1f\n" +
 	"\vfree_inodes\x18\x06 \x01(\x04R\n" +
 	"freeInodes\x12\x1b\n" +
-	"\tread_only\x18\a \x01(\bR\breadOnly\"s\n" +
+	"\tread_only\x18\a \x01(\bR\breadOnly\x12\x16\n" +
+	"\x06images\x18\b \x01(\bR\x06images\x12%\n" +
+	"\x0ereserved_bytes\x18\t \x01(\x04R\rreservedBytes\"s\n" +
 	"\x0fReceivedSecrets\x123\n" +
 	"\asecrets\x18\x01 \x03(\v2\x19.warren.v1.ReceivedSecretR\asecrets\x12\x1e\n" +
 	"\bweb_keys\x18\x02 \x01(\x04H\x00R\awebKeys\x88\x01\x01B\v\n" +
@@ -2775,51 +2805,52 @@ var file_warren_v1_node_proto_depIdxs = []int32{
 	12, // 12: warren.v1.NodeStatus.copy:type_name -> warren.v1.NodeCopy
 	10, // 13: warren.v1.NodeStatus.received:type_name -> warren.v1.ReceivedSecrets
 	8,  // 14: warren.v1.NodeStatus.faults:type_name -> warren.v1.NodeFault
-	1,  // 15: warren.v1.NodeFault.kind:type_name -> warren.v1.NodeFaultKind
-	37, // 16: warren.v1.NodeFault.since:type_name -> google.protobuf.Timestamp
-	39, // 17: warren.v1.NodeFault.clock_offset:type_name -> google.protobuf.Duration
-	11, // 18: warren.v1.ReceivedSecrets.secrets:type_name -> warren.v1.ReceivedSecret
-	37, // 19: warren.v1.NodeCopy.at:type_name -> google.protobuf.Timestamp
-	15, // 20: warren.v1.NodeFacts.resources:type_name -> warren.v1.Resources
-	33, // 21: warren.v1.NodeFacts.engine_labels:type_name -> warren.v1.NodeFacts.EngineLabelsEntry
-	3,  // 22: warren.v1.NodeFacts.features:type_name -> warren.v1.AgentFeature
-	40, // 23: warren.v1.NodeFacts.overdue_certificates:type_name -> warren.v1.CertificateState
-	9,  // 24: warren.v1.NodeFacts.file_systems:type_name -> warren.v1.NodeFileSystem
-	34, // 25: warren.v1.Resources.devices:type_name -> warren.v1.Resources.DevicesEntry
-	5,  // 26: warren.v1.MarkIngressNodesResponse.nodes:type_name -> warren.v1.Node
-	5,  // 27: warren.v1.RevokeNodesResponse.nodes:type_name -> warren.v1.Node
-	20, // 28: warren.v1.RevokeNodesResponse.secrets:type_name -> warren.v1.ExposedSecret
-	41, // 29: warren.v1.ExposedSecret.kind:type_name -> warren.v1.SecretKind
-	23, // 30: warren.v1.ListNodesResponse.nodes:type_name -> warren.v1.NodeEntry
-	5,  // 31: warren.v1.NodeEntry.node:type_name -> warren.v1.Node
-	15, // 32: warren.v1.NodeEntry.reserved:type_name -> warren.v1.Resources
-	4,  // 33: warren.v1.NodeEntry.ingress:type_name -> warren.v1.IngressMark
-	42, // 34: warren.v1.NodeEntry.condition:type_name -> warren.v1.Condition
-	23, // 35: warren.v1.GetNodeResponse.entry:type_name -> warren.v1.NodeEntry
-	43, // 36: warren.v1.GetNodePeersResponse.peers:type_name -> warren.v1.OverlayPeer
-	6,  // 37: warren.v1.UpdateNodeRequest.spec:type_name -> warren.v1.NodeSpec
-	39, // 38: warren.v1.UpdateNodeRequest.drain_within:type_name -> google.protobuf.Duration
-	5,  // 39: warren.v1.UpdateNodeResponse.node:type_name -> warren.v1.Node
-	5,  // 40: warren.v1.DeleteNodeResponse.node:type_name -> warren.v1.Node
-	21, // 41: warren.v1.NodeService.ListNodes:input_type -> warren.v1.ListNodesRequest
-	24, // 42: warren.v1.NodeService.GetNode:input_type -> warren.v1.GetNodeRequest
-	26, // 43: warren.v1.NodeService.GetNodePeers:input_type -> warren.v1.GetNodePeersRequest
-	28, // 44: warren.v1.NodeService.UpdateNode:input_type -> warren.v1.UpdateNodeRequest
-	16, // 45: warren.v1.NodeService.MarkIngressNodes:input_type -> warren.v1.MarkIngressNodesRequest
-	18, // 46: warren.v1.NodeService.RevokeNodes:input_type -> warren.v1.RevokeNodesRequest
-	30, // 47: warren.v1.NodeService.DeleteNode:input_type -> warren.v1.DeleteNodeRequest
-	22, // 48: warren.v1.NodeService.ListNodes:output_type -> warren.v1.ListNodesResponse
-	25, // 49: warren.v1.NodeService.GetNode:output_type -> warren.v1.GetNodeResponse
-	27, // 50: warren.v1.NodeService.GetNodePeers:output_type -> warren.v1.GetNodePeersResponse
-	29, // 51: warren.v1.NodeService.UpdateNode:output_type -> warren.v1.UpdateNodeResponse
-	17, // 52: warren.v1.NodeService.MarkIngressNodes:output_type -> warren.v1.MarkIngressNodesResponse
-	19, // 53: warren.v1.NodeService.RevokeNodes:output_type -> warren.v1.RevokeNodesResponse
-	31, // 54: warren.v1.NodeService.DeleteNode:output_type -> warren.v1.DeleteNodeResponse
-	48, // [48:55] is the sub-list for method output_type
-	41, // [41:48] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	37, // 15: warren.v1.NodeStatus.fault_ended_at:type_name -> google.protobuf.Timestamp
+	1,  // 16: warren.v1.NodeFault.kind:type_name -> warren.v1.NodeFaultKind
+	37, // 17: warren.v1.NodeFault.since:type_name -> google.protobuf.Timestamp
+	39, // 18: warren.v1.NodeFault.clock_offset:type_name -> google.protobuf.Duration
+	11, // 19: warren.v1.ReceivedSecrets.secrets:type_name -> warren.v1.ReceivedSecret
+	37, // 20: warren.v1.NodeCopy.at:type_name -> google.protobuf.Timestamp
+	15, // 21: warren.v1.NodeFacts.resources:type_name -> warren.v1.Resources
+	33, // 22: warren.v1.NodeFacts.engine_labels:type_name -> warren.v1.NodeFacts.EngineLabelsEntry
+	3,  // 23: warren.v1.NodeFacts.features:type_name -> warren.v1.AgentFeature
+	40, // 24: warren.v1.NodeFacts.overdue_certificates:type_name -> warren.v1.CertificateState
+	9,  // 25: warren.v1.NodeFacts.file_systems:type_name -> warren.v1.NodeFileSystem
+	34, // 26: warren.v1.Resources.devices:type_name -> warren.v1.Resources.DevicesEntry
+	5,  // 27: warren.v1.MarkIngressNodesResponse.nodes:type_name -> warren.v1.Node
+	5,  // 28: warren.v1.RevokeNodesResponse.nodes:type_name -> warren.v1.Node
+	20, // 29: warren.v1.RevokeNodesResponse.secrets:type_name -> warren.v1.ExposedSecret
+	41, // 30: warren.v1.ExposedSecret.kind:type_name -> warren.v1.SecretKind
+	23, // 31: warren.v1.ListNodesResponse.nodes:type_name -> warren.v1.NodeEntry
+	5,  // 32: warren.v1.NodeEntry.node:type_name -> warren.v1.Node
+	15, // 33: warren.v1.NodeEntry.reserved:type_name -> warren.v1.Resources
+	4,  // 34: warren.v1.NodeEntry.ingress:type_name -> warren.v1.IngressMark
+	42, // 35: warren.v1.NodeEntry.condition:type_name -> warren.v1.Condition
+	23, // 36: warren.v1.GetNodeResponse.entry:type_name -> warren.v1.NodeEntry
+	43, // 37: warren.v1.GetNodePeersResponse.peers:type_name -> warren.v1.OverlayPeer
+	6,  // 38: warren.v1.UpdateNodeRequest.spec:type_name -> warren.v1.NodeSpec
+	39, // 39: warren.v1.UpdateNodeRequest.drain_within:type_name -> google.protobuf.Duration
+	5,  // 40: warren.v1.UpdateNodeResponse.node:type_name -> warren.v1.Node
+	5,  // 41: warren.v1.DeleteNodeResponse.node:type_name -> warren.v1.Node
+	21, // 42: warren.v1.NodeService.ListNodes:input_type -> warren.v1.ListNodesRequest
+	24, // 43: warren.v1.NodeService.GetNode:input_type -> warren.v1.GetNodeRequest
+	26, // 44: warren.v1.NodeService.GetNodePeers:input_type -> warren.v1.GetNodePeersRequest
+	28, // 45: warren.v1.NodeService.UpdateNode:input_type -> warren.v1.UpdateNodeRequest
+	16, // 46: warren.v1.NodeService.MarkIngressNodes:input_type -> warren.v1.MarkIngressNodesRequest
+	18, // 47: warren.v1.NodeService.RevokeNodes:input_type -> warren.v1.RevokeNodesRequest
+	30, // 48: warren.v1.NodeService.DeleteNode:input_type -> warren.v1.DeleteNodeRequest
+	22, // 49: warren.v1.NodeService.ListNodes:output_type -> warren.v1.ListNodesResponse
+	25, // 50: warren.v1.NodeService.GetNode:output_type -> warren.v1.GetNodeResponse
+	27, // 51: warren.v1.NodeService.GetNodePeers:output_type -> warren.v1.GetNodePeersResponse
+	29, // 52: warren.v1.NodeService.UpdateNode:output_type -> warren.v1.UpdateNodeResponse
+	17, // 53: warren.v1.NodeService.MarkIngressNodes:output_type -> warren.v1.MarkIngressNodesResponse
+	19, // 54: warren.v1.NodeService.RevokeNodes:output_type -> warren.v1.RevokeNodesResponse
+	31, // 55: warren.v1.NodeService.DeleteNode:output_type -> warren.v1.DeleteNodeResponse
+	49, // [49:56] is the sub-list for method output_type
+	42, // [42:49] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_node_proto_init() }

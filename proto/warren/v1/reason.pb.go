@@ -126,6 +126,9 @@ const (
 	// The task was replaced before its start, because containerd on its node does not answer. The field
 	// `node` has details.
 	ReasonCode_REASON_CODE_RUNTIME_DOWN ReasonCode = 43
+	// The rollout does not stop a task, because a fault of its node would keep the new task from starting.
+	// The field `rollout` has details.
+	ReasonCode_REASON_CODE_ROLLOUT_NODE_FAULT ReasonCode = 44
 )
 
 // Enum value maps for ReasonCode.
@@ -175,6 +178,7 @@ var (
 		41: "REASON_CODE_ROLLOUT_REQUESTS_FAILED",
 		42: "REASON_CODE_HOOK_FAILED",
 		43: "REASON_CODE_RUNTIME_DOWN",
+		44: "REASON_CODE_ROLLOUT_NODE_FAULT",
 	}
 	ReasonCode_value = map[string]int32{
 		"REASON_CODE_UNSPECIFIED":               0,
@@ -221,6 +225,7 @@ var (
 		"REASON_CODE_ROLLOUT_REQUESTS_FAILED":   41,
 		"REASON_CODE_HOOK_FAILED":               42,
 		"REASON_CODE_RUNTIME_DOWN":              43,
+		"REASON_CODE_ROLLOUT_NODE_FAULT":        44,
 	}
 )
 
@@ -947,8 +952,10 @@ type DiskReason struct {
 	// A folder on this disk, such as /var/lib/containerd.
 	Folder string `protobuf:"bytes,1,opt,name=folder,proto3" json:"folder,omitempty"`
 	// How much room the image needs at least, as far as the node knows.
-	NeededBytes   uint64 `protobuf:"varint,2,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
-	FreeBytes     uint64 `protobuf:"varint,3,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	NeededBytes uint64 `protobuf:"varint,2,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
+	FreeBytes   uint64 `protobuf:"varint,3,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	// For a copy that the node would keep for other nodes: the part of needed_bytes that must stay free.
+	ReservedBytes uint64 `protobuf:"varint,4,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1000,6 +1007,13 @@ func (x *DiskReason) GetNeededBytes() uint64 {
 func (x *DiskReason) GetFreeBytes() uint64 {
 	if x != nil {
 		return x.FreeBytes
+	}
+	return 0
+}
+
+func (x *DiskReason) GetReservedBytes() uint64 {
+	if x != nil {
+		return x.ReservedBytes
 	}
 	return 0
 }
@@ -1342,7 +1356,9 @@ type NodeReason struct {
 	// The task waits for the node, because of the service's node loss policy.
 	Waits bool `protobuf:"varint,3,opt,name=waits,proto3" json:"waits,omitempty"`
 	// The task waits until this time. Unset: without limit.
-	WaitsUntil    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=waits_until,json=waitsUntil,proto3" json:"waits_until,omitempty"`
+	WaitsUntil *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=waits_until,json=waitsUntil,proto3" json:"waits_until,omitempty"`
+	// The task waits because the node has the data of its volumes. The service has no node loss policy.
+	HasData       bool `protobuf:"varint,5,opt,name=has_data,json=hasData,proto3" json:"has_data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1403,6 +1419,13 @@ func (x *NodeReason) GetWaitsUntil() *timestamppb.Timestamp {
 		return x.WaitsUntil
 	}
 	return nil
+}
+
+func (x *NodeReason) GetHasData() bool {
+	if x != nil {
+		return x.HasData
+	}
+	return false
 }
 
 // Why a rollout stopped or ended.
@@ -1565,7 +1588,9 @@ type DependencyReason struct {
 	// What it must reach.
 	Condition DependencyCondition `protobuf:"varint,2,opt,name=condition,proto3,enum=warren.v1.DependencyCondition" json:"condition,omitempty"`
 	// It does not exist.
-	Missing       bool `protobuf:"varint,3,opt,name=missing,proto3" json:"missing,omitempty"`
+	Missing bool `protobuf:"varint,3,opt,name=missing,proto3" json:"missing,omitempty"`
+	// It runs, but its own rollout is not complete.
+	Updating      bool `protobuf:"varint,4,opt,name=updating,proto3" json:"updating,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1617,6 +1642,13 @@ func (x *DependencyReason) GetCondition() DependencyCondition {
 func (x *DependencyReason) GetMissing() bool {
 	if x != nil {
 		return x.Missing
+	}
+	return false
+}
+
+func (x *DependencyReason) GetUpdating() bool {
+	if x != nil {
+		return x.Updating
 	}
 	return false
 }
@@ -1736,13 +1768,14 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"\bplatform\x18\x03 \x01(\tR\bplatform\x12 \n" +
 	"\vcredentials\x18\x04 \x01(\tR\vcredentials\x125\n" +
 	"\bretry_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aretryAt\x12\x1c\n" +
-	"\tplatforms\x18\x06 \x03(\tR\tplatforms\"f\n" +
+	"\tplatforms\x18\x06 \x03(\tR\tplatforms\"\x8d\x01\n" +
 	"\n" +
 	"DiskReason\x12\x16\n" +
 	"\x06folder\x18\x01 \x01(\tR\x06folder\x12!\n" +
 	"\fneeded_bytes\x18\x02 \x01(\x04R\vneededBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\x03 \x01(\x04R\tfreeBytes\"\xa5\x01\n" +
+	"free_bytes\x18\x03 \x01(\x04R\tfreeBytes\x12%\n" +
+	"\x0ereserved_bytes\x18\x04 \x01(\x04R\rreservedBytes\"\xa5\x01\n" +
 	"\vStartReason\x12\x18\n" +
 	"\aprogram\x18\x01 \x01(\tR\aprogram\x12\x14\n" +
 	"\x05errno\x18\x02 \x01(\rR\x05errno\x12!\n" +
@@ -1765,7 +1798,7 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
 	"\x04code\x18\x03 \x01(\rR\x04code\x123\n" +
 	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x1c\n" +
-	"\telsewhere\x18\x05 \x01(\bR\telsewhere\"\xae\x01\n" +
+	"\telsewhere\x18\x05 \x01(\bR\telsewhere\"\xc9\x01\n" +
 	"\n" +
 	"NodeReason\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x129\n" +
@@ -1773,7 +1806,8 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"down_since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tdownSince\x12\x14\n" +
 	"\x05waits\x18\x03 \x01(\bR\x05waits\x12;\n" +
 	"\vwaits_until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"waitsUntil\"\xe2\x03\n" +
+	"waitsUntil\x12\x19\n" +
+	"\bhas_data\x18\x05 \x01(\bR\ahasData\"\xe2\x03\n" +
 	"\rRolloutReason\x12\x16\n" +
 	"\x06failed\x18\x01 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\x125\n" +
@@ -1790,16 +1824,17 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"dependency\x12\x17\n" +
 	"\atask_id\x18\v \x01(\tR\x06taskId\x12 \n" +
 	"\vunavailable\x18\f \x01(\rR\vunavailable\x128\n" +
-	"\brequests\x18\r \x01(\v2\x1c.warren.v1.RequestComparisonR\brequests\"\x84\x01\n" +
+	"\brequests\x18\r \x01(\v2\x1c.warren.v1.RequestComparisonR\brequests\"\xa0\x01\n" +
 	"\x10DependencyReason\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12<\n" +
 	"\tcondition\x18\x02 \x01(\x0e2\x1e.warren.v1.DependencyConditionR\tcondition\x12\x18\n" +
-	"\amissing\x18\x03 \x01(\bR\amissing\"i\n" +
+	"\amissing\x18\x03 \x01(\bR\amissing\x12\x1a\n" +
+	"\bupdating\x18\x04 \x01(\bR\bupdating\"i\n" +
 	"\x11CertificateReason\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\tR\x02ca\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x16\n" +
-	"\x06secret\x18\x04 \x01(\tR\x06secret*\xe8\v\n" +
+	"\x06secret\x18\x04 \x01(\tR\x06secret*\x8c\f\n" +
 	"\n" +
 	"ReasonCode\x12\x1b\n" +
 	"\x17REASON_CODE_UNSPECIFIED\x10\x00\x12\x1c\n" +
@@ -1846,7 +1881,8 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"\x1fREASON_CODE_ROLLOUT_UNAVAILABLE\x10(\x12'\n" +
 	"#REASON_CODE_ROLLOUT_REQUESTS_FAILED\x10)\x12\x1b\n" +
 	"\x17REASON_CODE_HOOK_FAILED\x10*\x12\x1c\n" +
-	"\x18REASON_CODE_RUNTIME_DOWN\x10+*\xa1\x03\n" +
+	"\x18REASON_CODE_RUNTIME_DOWN\x10+\x12\"\n" +
+	"\x1eREASON_CODE_ROLLOUT_NODE_FAULT\x10,*\xa1\x03\n" +
 	"\n" +
 	"NodeFilter\x12\x1b\n" +
 	"\x17NODE_FILTER_UNSPECIFIED\x10\x00\x12\x16\n" +

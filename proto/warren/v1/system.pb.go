@@ -759,7 +759,9 @@ type NodeDisk struct {
 	// the node deletes it.
 	KeptOutputBytes uint64 `protobuf:"varint,11,opt,name=kept_output_bytes,json=keptOutputBytes,proto3" json:"kept_output_bytes,omitempty"`
 	// All file systems to which the agent or containerd writes. Empty from agents of earlier versions.
-	FileSystems   []*NodeFileSystem `protobuf:"bytes,12,rep,name=file_systems,json=fileSystems,proto3" json:"file_systems,omitempty"`
+	FileSystems []*NodeFileSystem `protobuf:"bytes,12,rep,name=file_systems,json=fileSystems,proto3" json:"file_systems,omitempty"`
+	// Warren's folders on these file systems, except those of containerd and of named volumes.
+	Folders       []*FolderUsage `protobuf:"bytes,13,rep,name=folders,proto3" json:"folders,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -878,6 +880,76 @@ func (x *NodeDisk) GetFileSystems() []*NodeFileSystem {
 	return nil
 }
 
+func (x *NodeDisk) GetFolders() []*FolderUsage {
+	if x != nil {
+		return x.Folders
+	}
+	return nil
+}
+
+// The disk space of one of Warren's folders.
+type FolderUsage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Path  string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	// The mount point of its file system, as in NodeFileSystem.
+	MountPoint string `protobuf:"bytes,2,opt,name=mount_point,json=mountPoint,proto3" json:"mount_point,omitempty"`
+	// Without the folders in it that have their own entry.
+	Bytes         uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FolderUsage) Reset() {
+	*x = FolderUsage{}
+	mi := &file_warren_v1_system_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FolderUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FolderUsage) ProtoMessage() {}
+
+func (x *FolderUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_system_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FolderUsage.ProtoReflect.Descriptor instead.
+func (*FolderUsage) Descriptor() ([]byte, []int) {
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *FolderUsage) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *FolderUsage) GetMountPoint() string {
+	if x != nil {
+		return x.MountPoint
+	}
+	return ""
+}
+
+func (x *FolderUsage) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 // An image on a node.
 type StoredImage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -902,7 +974,7 @@ type StoredImage struct {
 
 func (x *StoredImage) Reset() {
 	*x = StoredImage{}
-	mi := &file_warren_v1_system_proto_msgTypes[8]
+	mi := &file_warren_v1_system_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -914,7 +986,7 @@ func (x *StoredImage) String() string {
 func (*StoredImage) ProtoMessage() {}
 
 func (x *StoredImage) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[8]
+	mi := &file_warren_v1_system_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -927,7 +999,7 @@ func (x *StoredImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredImage.ProtoReflect.Descriptor instead.
 func (*StoredImage) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StoredImage) GetNames() []string {
@@ -991,7 +1063,7 @@ type PruneImagesRequest struct {
 
 func (x *PruneImagesRequest) Reset() {
 	*x = PruneImagesRequest{}
-	mi := &file_warren_v1_system_proto_msgTypes[9]
+	mi := &file_warren_v1_system_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1003,7 +1075,7 @@ func (x *PruneImagesRequest) String() string {
 func (*PruneImagesRequest) ProtoMessage() {}
 
 func (x *PruneImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[9]
+	mi := &file_warren_v1_system_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1016,7 +1088,7 @@ func (x *PruneImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneImagesRequest.ProtoReflect.Descriptor instead.
 func (*PruneImagesRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PruneImagesRequest) GetNodes() []string {
@@ -1050,7 +1122,7 @@ type PruneImagesResponse struct {
 
 func (x *PruneImagesResponse) Reset() {
 	*x = PruneImagesResponse{}
-	mi := &file_warren_v1_system_proto_msgTypes[10]
+	mi := &file_warren_v1_system_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1062,7 +1134,7 @@ func (x *PruneImagesResponse) String() string {
 func (*PruneImagesResponse) ProtoMessage() {}
 
 func (x *PruneImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[10]
+	mi := &file_warren_v1_system_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1075,7 +1147,7 @@ func (x *PruneImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneImagesResponse.ProtoReflect.Descriptor instead.
 func (*PruneImagesResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PruneImagesResponse) GetNodes() uint32 {
@@ -1125,7 +1197,7 @@ type PrunedImages struct {
 
 func (x *PrunedImages) Reset() {
 	*x = PrunedImages{}
-	mi := &file_warren_v1_system_proto_msgTypes[11]
+	mi := &file_warren_v1_system_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1137,7 +1209,7 @@ func (x *PrunedImages) String() string {
 func (*PrunedImages) ProtoMessage() {}
 
 func (x *PrunedImages) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[11]
+	mi := &file_warren_v1_system_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1150,7 +1222,7 @@ func (x *PrunedImages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrunedImages.ProtoReflect.Descriptor instead.
 func (*PrunedImages) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PrunedImages) GetImages() []*StoredImage {
@@ -1187,7 +1259,7 @@ type UpgradeNodeRequest struct {
 
 func (x *UpgradeNodeRequest) Reset() {
 	*x = UpgradeNodeRequest{}
-	mi := &file_warren_v1_system_proto_msgTypes[12]
+	mi := &file_warren_v1_system_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1199,7 +1271,7 @@ func (x *UpgradeNodeRequest) String() string {
 func (*UpgradeNodeRequest) ProtoMessage() {}
 
 func (x *UpgradeNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[12]
+	mi := &file_warren_v1_system_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1212,7 +1284,7 @@ func (x *UpgradeNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeNodeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeNodeRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UpgradeNodeRequest) GetNode() string {
@@ -1269,7 +1341,7 @@ type UpgradeNodeResponse struct {
 
 func (x *UpgradeNodeResponse) Reset() {
 	*x = UpgradeNodeResponse{}
-	mi := &file_warren_v1_system_proto_msgTypes[13]
+	mi := &file_warren_v1_system_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1281,7 +1353,7 @@ func (x *UpgradeNodeResponse) String() string {
 func (*UpgradeNodeResponse) ProtoMessage() {}
 
 func (x *UpgradeNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[13]
+	mi := &file_warren_v1_system_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1294,7 +1366,7 @@ func (x *UpgradeNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeNodeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeNodeResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UpgradeNodeResponse) GetProgress() string {
@@ -1328,7 +1400,7 @@ type NodeSoftware struct {
 
 func (x *NodeSoftware) Reset() {
 	*x = NodeSoftware{}
-	mi := &file_warren_v1_system_proto_msgTypes[14]
+	mi := &file_warren_v1_system_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1412,7 @@ func (x *NodeSoftware) String() string {
 func (*NodeSoftware) ProtoMessage() {}
 
 func (x *NodeSoftware) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[14]
+	mi := &file_warren_v1_system_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1425,7 @@ func (x *NodeSoftware) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSoftware.ProtoReflect.Descriptor instead.
 func (*NodeSoftware) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NodeSoftware) GetPackages() []*NodePackage {
@@ -1397,7 +1469,7 @@ type NodePackage struct {
 
 func (x *NodePackage) Reset() {
 	*x = NodePackage{}
-	mi := &file_warren_v1_system_proto_msgTypes[15]
+	mi := &file_warren_v1_system_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1409,7 +1481,7 @@ func (x *NodePackage) String() string {
 func (*NodePackage) ProtoMessage() {}
 
 func (x *NodePackage) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[15]
+	mi := &file_warren_v1_system_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1422,7 +1494,7 @@ func (x *NodePackage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePackage.ProtoReflect.Descriptor instead.
 func (*NodePackage) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *NodePackage) GetName() string {
@@ -1457,7 +1529,7 @@ type PackageVersion struct {
 
 func (x *PackageVersion) Reset() {
 	*x = PackageVersion{}
-	mi := &file_warren_v1_system_proto_msgTypes[16]
+	mi := &file_warren_v1_system_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1469,7 +1541,7 @@ func (x *PackageVersion) String() string {
 func (*PackageVersion) ProtoMessage() {}
 
 func (x *PackageVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_system_proto_msgTypes[16]
+	mi := &file_warren_v1_system_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1482,7 +1554,7 @@ func (x *PackageVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackageVersion.ProtoReflect.Descriptor instead.
 func (*PackageVersion) Descriptor() ([]byte, []int) {
-	return file_warren_v1_system_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_system_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PackageVersion) GetVersion() string {
@@ -1564,7 +1636,7 @@ const file_warren_v1_system_proto_rawDesc = "" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1a\n" +
 	"\bhostname\x18\x03 \x01(\tR\bhostname\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\x12'\n" +
-	"\x04disk\x18\x05 \x01(\v2\x13.warren.v1.NodeDiskR\x04disk\"\xf8\x03\n" +
+	"\x04disk\x18\x05 \x01(\v2\x13.warren.v1.NodeDiskR\x04disk\"\xb4\x04\n" +
 	"\bNodeDisk\x12\x1f\n" +
 	"\vtotal_bytes\x18\x01 \x01(\x04R\n" +
 	"totalBytes\x12\x1d\n" +
@@ -1585,7 +1657,13 @@ const file_warren_v1_system_proto_rawDesc = "" +
 	"data_bytes\x18\n" +
 	" \x01(\x04R\tdataBytes\x12*\n" +
 	"\x11kept_output_bytes\x18\v \x01(\x04R\x0fkeptOutputBytes\x12F\n" +
-	"\ffile_systems\x18\f \x03(\v2\x19.warren.v1.NodeFileSystemB\b\xbaH\x05\x92\x01\x02\x10\x10R\vfileSystems\"\xd0\x01\n" +
+	"\ffile_systems\x18\f \x03(\v2\x19.warren.v1.NodeFileSystemB\b\xbaH\x05\x92\x01\x02\x10\x10R\vfileSystems\x12:\n" +
+	"\afolders\x18\r \x03(\v2\x16.warren.v1.FolderUsageB\b\xbaH\x05\x92\x01\x02\x10@R\afolders\"l\n" +
+	"\vFolderUsage\x12\x1c\n" +
+	"\x04path\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\x80 R\x04path\x12)\n" +
+	"\vmount_point\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80 R\n" +
+	"mountPoint\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"\xd0\x01\n" +
 	"\vStoredImage\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x14\n" +
@@ -1665,7 +1743,7 @@ func file_warren_v1_system_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_system_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_warren_v1_system_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_warren_v1_system_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_warren_v1_system_proto_goTypes = []any{
 	(UpgradeStep)(0),              // 0: warren.v1.UpgradeStep
 	(*WatchUsageRequest)(nil),     // 1: warren.v1.WatchUsageRequest
@@ -1676,49 +1754,51 @@ var file_warren_v1_system_proto_goTypes = []any{
 	(*GetDiskUsageRequest)(nil),   // 6: warren.v1.GetDiskUsageRequest
 	(*GetDiskUsageResponse)(nil),  // 7: warren.v1.GetDiskUsageResponse
 	(*NodeDisk)(nil),              // 8: warren.v1.NodeDisk
-	(*StoredImage)(nil),           // 9: warren.v1.StoredImage
-	(*PruneImagesRequest)(nil),    // 10: warren.v1.PruneImagesRequest
-	(*PruneImagesResponse)(nil),   // 11: warren.v1.PruneImagesResponse
-	(*PrunedImages)(nil),          // 12: warren.v1.PrunedImages
-	(*UpgradeNodeRequest)(nil),    // 13: warren.v1.UpgradeNodeRequest
-	(*UpgradeNodeResponse)(nil),   // 14: warren.v1.UpgradeNodeResponse
-	(*NodeSoftware)(nil),          // 15: warren.v1.NodeSoftware
-	(*NodePackage)(nil),           // 16: warren.v1.NodePackage
-	(*PackageVersion)(nil),        // 17: warren.v1.PackageVersion
-	(*durationpb.Duration)(nil),   // 18: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 19: google.protobuf.Timestamp
-	(*NodeFileSystem)(nil),        // 20: warren.v1.NodeFileSystem
+	(*FolderUsage)(nil),           // 9: warren.v1.FolderUsage
+	(*StoredImage)(nil),           // 10: warren.v1.StoredImage
+	(*PruneImagesRequest)(nil),    // 11: warren.v1.PruneImagesRequest
+	(*PruneImagesResponse)(nil),   // 12: warren.v1.PruneImagesResponse
+	(*PrunedImages)(nil),          // 13: warren.v1.PrunedImages
+	(*UpgradeNodeRequest)(nil),    // 14: warren.v1.UpgradeNodeRequest
+	(*UpgradeNodeResponse)(nil),   // 15: warren.v1.UpgradeNodeResponse
+	(*NodeSoftware)(nil),          // 16: warren.v1.NodeSoftware
+	(*NodePackage)(nil),           // 17: warren.v1.NodePackage
+	(*PackageVersion)(nil),        // 18: warren.v1.PackageVersion
+	(*durationpb.Duration)(nil),   // 19: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
+	(*NodeFileSystem)(nil),        // 21: warren.v1.NodeFileSystem
 }
 var file_warren_v1_system_proto_depIdxs = []int32{
-	18, // 0: warren.v1.WatchUsageRequest.interval:type_name -> google.protobuf.Duration
+	19, // 0: warren.v1.WatchUsageRequest.interval:type_name -> google.protobuf.Duration
 	3,  // 1: warren.v1.WatchUsageResponse.usage:type_name -> warren.v1.NodeUsage
-	19, // 2: warren.v1.NodeUsage.at:type_name -> google.protobuf.Timestamp
+	20, // 2: warren.v1.NodeUsage.at:type_name -> google.protobuf.Timestamp
 	5,  // 3: warren.v1.NodeUsage.tasks:type_name -> warren.v1.TaskUsage
 	3,  // 4: warren.v1.NodeUsage.history:type_name -> warren.v1.NodeUsage
 	4,  // 5: warren.v1.NodeUsage.services:type_name -> warren.v1.ServiceUsage
 	8,  // 6: warren.v1.GetDiskUsageResponse.disk:type_name -> warren.v1.NodeDisk
-	9,  // 7: warren.v1.NodeDisk.images:type_name -> warren.v1.StoredImage
-	20, // 8: warren.v1.NodeDisk.file_systems:type_name -> warren.v1.NodeFileSystem
-	19, // 9: warren.v1.StoredImage.unused_since:type_name -> google.protobuf.Timestamp
-	12, // 10: warren.v1.PruneImagesResponse.pruned:type_name -> warren.v1.PrunedImages
-	9,  // 11: warren.v1.PrunedImages.images:type_name -> warren.v1.StoredImage
-	0,  // 12: warren.v1.UpgradeNodeRequest.step:type_name -> warren.v1.UpgradeStep
-	15, // 13: warren.v1.UpgradeNodeResponse.software:type_name -> warren.v1.NodeSoftware
-	16, // 14: warren.v1.NodeSoftware.packages:type_name -> warren.v1.NodePackage
-	17, // 15: warren.v1.NodePackage.versions:type_name -> warren.v1.PackageVersion
-	1,  // 16: warren.v1.SystemService.WatchUsage:input_type -> warren.v1.WatchUsageRequest
-	6,  // 17: warren.v1.SystemService.GetDiskUsage:input_type -> warren.v1.GetDiskUsageRequest
-	10, // 18: warren.v1.SystemService.PruneImages:input_type -> warren.v1.PruneImagesRequest
-	13, // 19: warren.v1.SystemService.UpgradeNode:input_type -> warren.v1.UpgradeNodeRequest
-	2,  // 20: warren.v1.SystemService.WatchUsage:output_type -> warren.v1.WatchUsageResponse
-	7,  // 21: warren.v1.SystemService.GetDiskUsage:output_type -> warren.v1.GetDiskUsageResponse
-	11, // 22: warren.v1.SystemService.PruneImages:output_type -> warren.v1.PruneImagesResponse
-	14, // 23: warren.v1.SystemService.UpgradeNode:output_type -> warren.v1.UpgradeNodeResponse
-	20, // [20:24] is the sub-list for method output_type
-	16, // [16:20] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	10, // 7: warren.v1.NodeDisk.images:type_name -> warren.v1.StoredImage
+	21, // 8: warren.v1.NodeDisk.file_systems:type_name -> warren.v1.NodeFileSystem
+	9,  // 9: warren.v1.NodeDisk.folders:type_name -> warren.v1.FolderUsage
+	20, // 10: warren.v1.StoredImage.unused_since:type_name -> google.protobuf.Timestamp
+	13, // 11: warren.v1.PruneImagesResponse.pruned:type_name -> warren.v1.PrunedImages
+	10, // 12: warren.v1.PrunedImages.images:type_name -> warren.v1.StoredImage
+	0,  // 13: warren.v1.UpgradeNodeRequest.step:type_name -> warren.v1.UpgradeStep
+	16, // 14: warren.v1.UpgradeNodeResponse.software:type_name -> warren.v1.NodeSoftware
+	17, // 15: warren.v1.NodeSoftware.packages:type_name -> warren.v1.NodePackage
+	18, // 16: warren.v1.NodePackage.versions:type_name -> warren.v1.PackageVersion
+	1,  // 17: warren.v1.SystemService.WatchUsage:input_type -> warren.v1.WatchUsageRequest
+	6,  // 18: warren.v1.SystemService.GetDiskUsage:input_type -> warren.v1.GetDiskUsageRequest
+	11, // 19: warren.v1.SystemService.PruneImages:input_type -> warren.v1.PruneImagesRequest
+	14, // 20: warren.v1.SystemService.UpgradeNode:input_type -> warren.v1.UpgradeNodeRequest
+	2,  // 21: warren.v1.SystemService.WatchUsage:output_type -> warren.v1.WatchUsageResponse
+	7,  // 22: warren.v1.SystemService.GetDiskUsage:output_type -> warren.v1.GetDiskUsageResponse
+	12, // 23: warren.v1.SystemService.PruneImages:output_type -> warren.v1.PruneImagesResponse
+	15, // 24: warren.v1.SystemService.UpgradeNode:output_type -> warren.v1.UpgradeNodeResponse
+	21, // [21:25] is the sub-list for method output_type
+	17, // [17:21] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_system_proto_init() }
@@ -1735,7 +1815,7 @@ func file_warren_v1_system_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_system_proto_rawDesc), len(file_warren_v1_system_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -51,8 +51,8 @@ var (
 
 // ExplainServiceClient is a client for the warren.v1.ExplainService service.
 type ExplainServiceClient interface {
-	// Returns the desired and the actual state of a service, a task, a node or a schedule, the reasons
-	// for the difference, and what happened before.
+	// Returns the desired and the actual state of an object, the reasons for the difference, and
+	// what happened before.
 	Explain(context.Context, *v1.ExplainRequest) (*v1.ExplainResponse, error)
 	// Decides a request as the leader would decide it now, and writes nothing. Returns the answer and
 	// the changes, or the error of the request. The caller must be allowed to make the request.
@@ -67,8 +67,8 @@ func NewExplainServiceClient(client *connect.Client) ExplainServiceClient {
 
 // ExplainServiceHandler is an implementation of the warren.v1.ExplainService service.
 type ExplainServiceHandler interface {
-	// Returns the desired and the actual state of a service, a task, a node or a schedule, the reasons
-	// for the difference, and what happened before.
+	// Returns the desired and the actual state of an object, the reasons for the difference, and
+	// what happened before.
 	Explain(context.Context, *v1.ExplainRequest) (*v1.ExplainResponse, error)
 	// Decides a request as the leader would decide it now, and writes nothing. Returns the answer and
 	// the changes, or the error of the request. The caller must be allowed to make the request.

@@ -24,8 +24,8 @@ export const file_warren_v1_explain: GenFile = /*@__PURE__*/
  */
 export type ExplainRequest = Message<"warren.v1.ExplainRequest"> & {
   /**
-   * The kind of the object: a service, a task, a node or a schedule. Unspecified: the first of these
-   * kinds, in this order, that has an object with this name.
+   * The kind of the object: a service, a task, a node, a schedule, a stack, a volume or a manager.
+   * Unspecified: the first of these kinds, in this order, that has an object with this name.
    *
    * @generated from field: warren.v1.EventObject object = 1;
    */
@@ -252,8 +252,8 @@ export const HappeningSchema: GenMessage<Happening> = /*@__PURE__*/
  */
 export const ExplainService: GenService<{
   /**
-   * Returns the desired and the actual state of a service, a task, a node or a schedule, the reasons
-   * for the difference, and what happened before.
+   * Returns the desired and the actual state of an object, the reasons for the difference, and
+   * what happened before.
    *
    * @generated from rpc warren.v1.ExplainService.Explain
    */

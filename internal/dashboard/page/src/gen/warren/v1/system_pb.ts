@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/system.proto.
  */
 export const file_warren_v1_system: GenFile = /*@__PURE__*/
-  fileDesc("ChZ3YXJyZW4vdjEvc3lzdGVtLnByb3RvEgl3YXJyZW4udjEiiwEKEVdhdGNoVXNhZ2VSZXF1ZXN0Eg0KBW5vZGVzGAEgAygJEg8KB3NlcnZpY2UYAiABKAkSKwoIaW50ZXJ2YWwYAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SFQoNbWFjaGluZXNfb25seRgEIAEoCBISCgpieV9zZXJ2aWNlGAUgASgIIogBChJXYXRjaFVzYWdlUmVzcG9uc2USDQoFbm9kZXMYASABKA0SDwoHbm9kZV9pZBgCIAEoCRIQCghob3N0bmFtZRgDIAEoCRINCgVlcnJvchgEIAEoCRIjCgV1c2FnZRgFIAEoCzIULndhcnJlbi52MS5Ob2RlVXNhZ2USDAoEZ29uZRgGIAEoCCLsAgoJTm9kZVVzYWdlEiYKAmF0GAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIRCgluYW5vX2NwdXMYAiABKAMSFwoPdG90YWxfbmFub19jcHVzGAMgASgDEhQKDG1lbW9yeV9ieXRlcxgEIAEoBBIaChJ0b3RhbF9tZW1vcnlfYnl0ZXMYBSABKAQSGwoTcmVjZWl2ZWRfcGVyX3NlY29uZBgGIAEoBBIXCg9zZW50X3Blcl9zZWNvbmQYByABKAQSIwoFdGFza3MYCCADKAsyFC53YXJyZW4udjEuVGFza1VzYWdlEiUKB2hpc3RvcnkYCSADKAsyFC53YXJyZW4udjEuTm9kZVVzYWdlEhIKCmRpc2tfYnl0ZXMYCiABKAQSGAoQdG90YWxfZGlza19ieXRlcxgLIAEoBBIpCghzZXJ2aWNlcxgMIAMoCzIXLndhcnJlbi52MS5TZXJ2aWNlVXNhZ2UigwEKDFNlcnZpY2VVc2FnZRISCgpzZXJ2aWNlX2lkGAEgASgJEhEKCW5hbm9fY3B1cxgCIAEoAxIUCgxtZW1vcnlfYnl0ZXMYAyABKAQSGwoTcmVxdWVzdHNfcGVyX3NlY29uZBgEIAEoARIZChFlcnJvcnNfcGVyX3NlY29uZBgFIAEoASKeAgoJVGFza1VzYWdlEg8KB3Rhc2tfaWQYASABKAkSDAoEbmFtZRgCIAEoCRISCgpzZXJ2aWNlX2lkGAMgASgJEhQKDHNlcnZpY2VfbmFtZRgEIAEoCRIRCgluYW5vX2NwdXMYBSABKAMSFwoPbGltaXRfbmFub19jcHVzGAYgASgDEhQKDG1lbW9yeV9ieXRlcxgHIAEoBBIaChJsaW1pdF9tZW1vcnlfYnl0ZXMYCCABKAQSIAoTcmVjZWl2ZWRfcGVyX3NlY29uZBgJIAEoBEgAiAEBEhwKD3NlbnRfcGVyX3NlY29uZBgKIAEoBEgBiAEBQhYKFF9yZWNlaXZlZF9wZXJfc2Vjb25kQhIKEF9zZW50X3Blcl9zZWNvbmQiJAoTR2V0RGlza1VzYWdlUmVxdWVzdBINCgVub2RlcxgBIAMoCSJ6ChRHZXREaXNrVXNhZ2VSZXNwb25zZRINCgVub2RlcxgBIAEoDRIPCgdub2RlX2lkGAIgASgJEhAKCGhvc3RuYW1lGAMgASgJEg0KBWVycm9yGAQgASgJEiEKBGRpc2sYBSABKAsyEy53YXJyZW4udjEuTm9kZURpc2sixQIKCE5vZGVEaXNrEhMKC3RvdGFsX2J5dGVzGAEgASgEEhIKCmZyZWVfYnl0ZXMYAiABKAQSEwoLaW1hZ2VfYnl0ZXMYAyABKAQSHwoXcmVjbGFpbWFibGVfaW1hZ2VfYnl0ZXMYBCABKAQSJgoGaW1hZ2VzGAUgAygLMhYud2FycmVuLnYxLlN0b3JlZEltYWdlEhIKCmNvbnRhaW5lcnMYBiABKA0SFwoPY29udGFpbmVyX2J5dGVzGAcgASgEEg8KB291dHB1dHMYCCABKA0SFAoMb3V0cHV0X2J5dGVzGAkgASgEEhIKCmRhdGFfYnl0ZXMYCiABKAQSGQoRa2VwdF9vdXRwdXRfYnl0ZXMYCyABKAQSLwoMZmlsZV9zeXN0ZW1zGAwgAygLMhkud2FycmVuLnYxLk5vZGVGaWxlU3lzdGVtIpkBCgtTdG9yZWRJbWFnZRINCgVuYW1lcxgBIAMoCRIOCgZkaWdlc3QYAiABKAkSDQoFYnl0ZXMYAyABKAQSDAoEdXNlZBgEIAEoCBIwCgx1bnVzZWRfc2luY2UYBSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg4KBnB1bGxlZBgGIAEoCBIMCgRjb3B5GAcgASgIIjQKElBydW5lSW1hZ2VzUmVxdWVzdBINCgVub2RlcxgBIAMoCRIPCgdkcnlfcnVuGAIgASgIIn8KE1BydW5lSW1hZ2VzUmVzcG9uc2USDQoFbm9kZXMYASABKA0SDwoHbm9kZV9pZBgCIAEoCRIQCghob3N0bmFtZRgDIAEoCRINCgVlcnJvchgEIAEoCRInCgZwcnVuZWQYBSABKAsyFy53YXJyZW4udjEuUHJ1bmVkSW1hZ2VzIksKDFBydW5lZEltYWdlcxImCgZpbWFnZXMYASADKAsyFi53YXJyZW4udjEuU3RvcmVkSW1hZ2USEwoLZnJlZWRfYnl0ZXMYAiABKAQimQEKElVwZ3JhZGVOb2RlUmVxdWVzdBIMCgRub2RlGAEgASgJEiQKBHN0ZXAYAiABKA4yFi53YXJyZW4udjEuVXBncmFkZVN0ZXASEAoIcGFja2FnZXMYAyADKAkSDwoHdmVyc2lvbhgEIAEoCRITCgthbGxvd19vbGRlchgFIAEoCBIXCgp1bmxvY2tfa2V5GAYgASgJQgOAAQEiUgoTVXBncmFkZU5vZGVSZXNwb25zZRIQCghwcm9ncmVzcxgBIAEoCRIpCghzb2Z0d2FyZRgCIAEoCzIXLndhcnJlbi52MS5Ob2RlU29mdHdhcmUicgoMTm9kZVNvZnR3YXJlEigKCHBhY2thZ2VzGAEgAygLMhYud2FycmVuLnYxLk5vZGVQYWNrYWdlEg8KB3VwZGF0ZXMYAiABKA0SFgoOcmVzdGFydF9yZWFzb24YAyABKAkSDwoHYm9vdF9pZBgEIAEoCSJZCgtOb2RlUGFja2FnZRIMCgRuYW1lGAEgASgJEg8KB3ZlcnNpb24YAiABKAkSKwoIdmVyc2lvbnMYAyADKAsyGS53YXJyZW4udjEuUGFja2FnZVZlcnNpb24iMgoOUGFja2FnZVZlcnNpb24SDwoHdmVyc2lvbhgBIAEoCRIPCgd0b29fb2xkGAIgASgIKo8BCgtVcGdyYWRlU3RlcBIcChhVUEdSQURFX1NURVBfVU5TUEVDSUZJRUQQABIWChJVUEdSQURFX1NURVBfQ0hFQ0sQARIXChNVUEdSQURFX1NURVBfV0FSUkVOEAISFwoTVVBHUkFERV9TVEVQX1NZU1RFTRADEhgKFFVQR1JBREVfU1RFUF9SRVNUQVJUEAQy/AIKDVN5c3RlbVNlcnZpY2USVgoKV2F0Y2hVc2FnZRIcLndhcnJlbi52MS5XYXRjaFVzYWdlUmVxdWVzdBodLndhcnJlbi52MS5XYXRjaFVzYWdlUmVzcG9uc2UiCcqlGQUKAwECAzABElwKDEdldERpc2tVc2FnZRIeLndhcnJlbi52MS5HZXREaXNrVXNhZ2VSZXF1ZXN0Gh8ud2FycmVuLnYxLkdldERpc2tVc2FnZVJlc3BvbnNlIgnKpRkFCgMBAgMwARJaCgtQcnVuZUltYWdlcxIdLndhcnJlbi52MS5QcnVuZUltYWdlc1JlcXVlc3QaHi53YXJyZW4udjEuUHJ1bmVJbWFnZXNSZXNwb25zZSIKyqUZBgoCAgMYATABElkKC1VwZ3JhZGVOb2RlEh0ud2FycmVuLnYxLlVwZ3JhZGVOb2RlUmVxdWVzdBoeLndhcnJlbi52MS5VcGdyYWRlTm9kZVJlc3BvbnNlIgnKpRkFCgEDGAEwAUIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_node]);
+  fileDesc("ChZ3YXJyZW4vdjEvc3lzdGVtLnByb3RvEgl3YXJyZW4udjEiiwEKEVdhdGNoVXNhZ2VSZXF1ZXN0Eg0KBW5vZGVzGAEgAygJEg8KB3NlcnZpY2UYAiABKAkSKwoIaW50ZXJ2YWwYAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SFQoNbWFjaGluZXNfb25seRgEIAEoCBISCgpieV9zZXJ2aWNlGAUgASgIIogBChJXYXRjaFVzYWdlUmVzcG9uc2USDQoFbm9kZXMYASABKA0SDwoHbm9kZV9pZBgCIAEoCRIQCghob3N0bmFtZRgDIAEoCRINCgVlcnJvchgEIAEoCRIjCgV1c2FnZRgFIAEoCzIULndhcnJlbi52MS5Ob2RlVXNhZ2USDAoEZ29uZRgGIAEoCCLsAgoJTm9kZVVzYWdlEiYKAmF0GAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIRCgluYW5vX2NwdXMYAiABKAMSFwoPdG90YWxfbmFub19jcHVzGAMgASgDEhQKDG1lbW9yeV9ieXRlcxgEIAEoBBIaChJ0b3RhbF9tZW1vcnlfYnl0ZXMYBSABKAQSGwoTcmVjZWl2ZWRfcGVyX3NlY29uZBgGIAEoBBIXCg9zZW50X3Blcl9zZWNvbmQYByABKAQSIwoFdGFza3MYCCADKAsyFC53YXJyZW4udjEuVGFza1VzYWdlEiUKB2hpc3RvcnkYCSADKAsyFC53YXJyZW4udjEuTm9kZVVzYWdlEhIKCmRpc2tfYnl0ZXMYCiABKAQSGAoQdG90YWxfZGlza19ieXRlcxgLIAEoBBIpCghzZXJ2aWNlcxgMIAMoCzIXLndhcnJlbi52MS5TZXJ2aWNlVXNhZ2UigwEKDFNlcnZpY2VVc2FnZRISCgpzZXJ2aWNlX2lkGAEgASgJEhEKCW5hbm9fY3B1cxgCIAEoAxIUCgxtZW1vcnlfYnl0ZXMYAyABKAQSGwoTcmVxdWVzdHNfcGVyX3NlY29uZBgEIAEoARIZChFlcnJvcnNfcGVyX3NlY29uZBgFIAEoASKeAgoJVGFza1VzYWdlEg8KB3Rhc2tfaWQYASABKAkSDAoEbmFtZRgCIAEoCRISCgpzZXJ2aWNlX2lkGAMgASgJEhQKDHNlcnZpY2VfbmFtZRgEIAEoCRIRCgluYW5vX2NwdXMYBSABKAMSFwoPbGltaXRfbmFub19jcHVzGAYgASgDEhQKDG1lbW9yeV9ieXRlcxgHIAEoBBIaChJsaW1pdF9tZW1vcnlfYnl0ZXMYCCABKAQSIAoTcmVjZWl2ZWRfcGVyX3NlY29uZBgJIAEoBEgAiAEBEhwKD3NlbnRfcGVyX3NlY29uZBgKIAEoBEgBiAEBQhYKFF9yZWNlaXZlZF9wZXJfc2Vjb25kQhIKEF9zZW50X3Blcl9zZWNvbmQiJAoTR2V0RGlza1VzYWdlUmVxdWVzdBINCgVub2RlcxgBIAMoCSJ6ChRHZXREaXNrVXNhZ2VSZXNwb25zZRINCgVub2RlcxgBIAEoDRIPCgdub2RlX2lkGAIgASgJEhAKCGhvc3RuYW1lGAMgASgJEg0KBWVycm9yGAQgASgJEiEKBGRpc2sYBSABKAsyEy53YXJyZW4udjEuTm9kZURpc2si7gIKCE5vZGVEaXNrEhMKC3RvdGFsX2J5dGVzGAEgASgEEhIKCmZyZWVfYnl0ZXMYAiABKAQSEwoLaW1hZ2VfYnl0ZXMYAyABKAQSHwoXcmVjbGFpbWFibGVfaW1hZ2VfYnl0ZXMYBCABKAQSJgoGaW1hZ2VzGAUgAygLMhYud2FycmVuLnYxLlN0b3JlZEltYWdlEhIKCmNvbnRhaW5lcnMYBiABKA0SFwoPY29udGFpbmVyX2J5dGVzGAcgASgEEg8KB291dHB1dHMYCCABKA0SFAoMb3V0cHV0X2J5dGVzGAkgASgEEhIKCmRhdGFfYnl0ZXMYCiABKAQSGQoRa2VwdF9vdXRwdXRfYnl0ZXMYCyABKAQSLwoMZmlsZV9zeXN0ZW1zGAwgAygLMhkud2FycmVuLnYxLk5vZGVGaWxlU3lzdGVtEicKB2ZvbGRlcnMYDSADKAsyFi53YXJyZW4udjEuRm9sZGVyVXNhZ2UiPwoLRm9sZGVyVXNhZ2USDAoEcGF0aBgBIAEoCRITCgttb3VudF9wb2ludBgCIAEoCRINCgVieXRlcxgDIAEoBCKZAQoLU3RvcmVkSW1hZ2USDQoFbmFtZXMYASADKAkSDgoGZGlnZXN0GAIgASgJEg0KBWJ5dGVzGAMgASgEEgwKBHVzZWQYBCABKAgSMAoMdW51c2VkX3NpbmNlGAUgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIOCgZwdWxsZWQYBiABKAgSDAoEY29weRgHIAEoCCI0ChJQcnVuZUltYWdlc1JlcXVlc3QSDQoFbm9kZXMYASADKAkSDwoHZHJ5X3J1bhgCIAEoCCJ/ChNQcnVuZUltYWdlc1Jlc3BvbnNlEg0KBW5vZGVzGAEgASgNEg8KB25vZGVfaWQYAiABKAkSEAoIaG9zdG5hbWUYAyABKAkSDQoFZXJyb3IYBCABKAkSJwoGcHJ1bmVkGAUgASgLMhcud2FycmVuLnYxLlBydW5lZEltYWdlcyJLCgxQcnVuZWRJbWFnZXMSJgoGaW1hZ2VzGAEgAygLMhYud2FycmVuLnYxLlN0b3JlZEltYWdlEhMKC2ZyZWVkX2J5dGVzGAIgASgEIpkBChJVcGdyYWRlTm9kZVJlcXVlc3QSDAoEbm9kZRgBIAEoCRIkCgRzdGVwGAIgASgOMhYud2FycmVuLnYxLlVwZ3JhZGVTdGVwEhAKCHBhY2thZ2VzGAMgAygJEg8KB3ZlcnNpb24YBCABKAkSEwoLYWxsb3dfb2xkZXIYBSABKAgSFwoKdW5sb2NrX2tleRgGIAEoCUIDgAEBIlIKE1VwZ3JhZGVOb2RlUmVzcG9uc2USEAoIcHJvZ3Jlc3MYASABKAkSKQoIc29mdHdhcmUYAiABKAsyFy53YXJyZW4udjEuTm9kZVNvZnR3YXJlInIKDE5vZGVTb2Z0d2FyZRIoCghwYWNrYWdlcxgBIAMoCzIWLndhcnJlbi52MS5Ob2RlUGFja2FnZRIPCgd1cGRhdGVzGAIgASgNEhYKDnJlc3RhcnRfcmVhc29uGAMgASgJEg8KB2Jvb3RfaWQYBCABKAkiWQoLTm9kZVBhY2thZ2USDAoEbmFtZRgBIAEoCRIPCgd2ZXJzaW9uGAIgASgJEisKCHZlcnNpb25zGAMgAygLMhkud2FycmVuLnYxLlBhY2thZ2VWZXJzaW9uIjIKDlBhY2thZ2VWZXJzaW9uEg8KB3ZlcnNpb24YASABKAkSDwoHdG9vX29sZBgCIAEoCCqPAQoLVXBncmFkZVN0ZXASHAoYVVBHUkFERV9TVEVQX1VOU1BFQ0lGSUVEEAASFgoSVVBHUkFERV9TVEVQX0NIRUNLEAESFwoTVVBHUkFERV9TVEVQX1dBUlJFThACEhcKE1VQR1JBREVfU1RFUF9TWVNURU0QAxIYChRVUEdSQURFX1NURVBfUkVTVEFSVBAEMvwCCg1TeXN0ZW1TZXJ2aWNlElYKCldhdGNoVXNhZ2USHC53YXJyZW4udjEuV2F0Y2hVc2FnZVJlcXVlc3QaHS53YXJyZW4udjEuV2F0Y2hVc2FnZVJlc3BvbnNlIgnKpRkFCgMBAgMwARJcCgxHZXREaXNrVXNhZ2USHi53YXJyZW4udjEuR2V0RGlza1VzYWdlUmVxdWVzdBofLndhcnJlbi52MS5HZXREaXNrVXNhZ2VSZXNwb25zZSIJyqUZBQoDAQIDMAESWgoLUHJ1bmVJbWFnZXMSHS53YXJyZW4udjEuUHJ1bmVJbWFnZXNSZXF1ZXN0Gh4ud2FycmVuLnYxLlBydW5lSW1hZ2VzUmVzcG9uc2UiCsqlGQYKAgIDGAEwARJZCgtVcGdyYWRlTm9kZRIdLndhcnJlbi52MS5VcGdyYWRlTm9kZVJlcXVlc3QaHi53YXJyZW4udjEuVXBncmFkZU5vZGVSZXNwb25zZSIJyqUZBQoBAxgBMAFCM1oxZ2l0aHViLmNvbS9jdWVtYnkvd2FycmVuL3Byb3RvL3dhcnJlbi92MTt3YXJyZW52MWIGcHJvdG8z", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_node]);
 
 /**
  * @generated from message warren.v1.WatchUsageRequest
@@ -491,6 +491,13 @@ export type NodeDisk = Message<"warren.v1.NodeDisk"> & {
    * @generated from field: repeated warren.v1.NodeFileSystem file_systems = 12;
    */
   fileSystems: NodeFileSystem[];
+
+  /**
+   * Warren's folders on these file systems, except those of containerd and of named volumes.
+   *
+   * @generated from field: repeated warren.v1.FolderUsage folders = 13;
+   */
+  folders: FolderUsage[];
 };
 
 /**
@@ -499,6 +506,39 @@ export type NodeDisk = Message<"warren.v1.NodeDisk"> & {
  */
 export const NodeDiskSchema: GenMessage<NodeDisk> = /*@__PURE__*/
   messageDesc(file_warren_v1_system, 7);
+
+/**
+ * The disk space of one of Warren's folders.
+ *
+ * @generated from message warren.v1.FolderUsage
+ */
+export type FolderUsage = Message<"warren.v1.FolderUsage"> & {
+  /**
+   * @generated from field: string path = 1;
+   */
+  path: string;
+
+  /**
+   * The mount point of its file system, as in NodeFileSystem.
+   *
+   * @generated from field: string mount_point = 2;
+   */
+  mountPoint: string;
+
+  /**
+   * Without the folders in it that have their own entry.
+   *
+   * @generated from field: uint64 bytes = 3;
+   */
+  bytes: bigint;
+};
+
+/**
+ * Describes the message warren.v1.FolderUsage.
+ * Use `create(FolderUsageSchema)` to create a new message.
+ */
+export const FolderUsageSchema: GenMessage<FolderUsage> = /*@__PURE__*/
+  messageDesc(file_warren_v1_system, 8);
 
 /**
  * An image on a node.
@@ -562,7 +602,7 @@ export type StoredImage = Message<"warren.v1.StoredImage"> & {
  * Use `create(StoredImageSchema)` to create a new message.
  */
 export const StoredImageSchema: GenMessage<StoredImage> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 8);
+  messageDesc(file_warren_v1_system, 9);
 
 /**
  * @generated from message warren.v1.PruneImagesRequest
@@ -588,7 +628,7 @@ export type PruneImagesRequest = Message<"warren.v1.PruneImagesRequest"> & {
  * Use `create(PruneImagesRequestSchema)` to create a new message.
  */
 export const PruneImagesRequestSchema: GenMessage<PruneImagesRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 9);
+  messageDesc(file_warren_v1_system, 10);
 
 /**
  * The result of one node. The first message is not about a node: it has the number of messages that
@@ -632,7 +672,7 @@ export type PruneImagesResponse = Message<"warren.v1.PruneImagesResponse"> & {
  * Use `create(PruneImagesResponseSchema)` to create a new message.
  */
 export const PruneImagesResponseSchema: GenMessage<PruneImagesResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 10);
+  messageDesc(file_warren_v1_system, 11);
 
 /**
  * Images that were removed, or that would be removed by a dry run.
@@ -658,7 +698,7 @@ export type PrunedImages = Message<"warren.v1.PrunedImages"> & {
  * Use `create(PrunedImagesSchema)` to create a new message.
  */
 export const PrunedImagesSchema: GenMessage<PrunedImages> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 11);
+  messageDesc(file_warren_v1_system, 12);
 
 /**
  * @generated from message warren.v1.UpgradeNodeRequest
@@ -711,7 +751,7 @@ export type UpgradeNodeRequest = Message<"warren.v1.UpgradeNodeRequest"> & {
  * Use `create(UpgradeNodeRequestSchema)` to create a new message.
  */
 export const UpgradeNodeRequestSchema: GenMessage<UpgradeNodeRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 12);
+  messageDesc(file_warren_v1_system, 13);
 
 /**
  * @generated from message warren.v1.UpgradeNodeResponse
@@ -737,7 +777,7 @@ export type UpgradeNodeResponse = Message<"warren.v1.UpgradeNodeResponse"> & {
  * Use `create(UpgradeNodeResponseSchema)` to create a new message.
  */
 export const UpgradeNodeResponseSchema: GenMessage<UpgradeNodeResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 13);
+  messageDesc(file_warren_v1_system, 14);
 
 /**
  * The packages of a node's machine.
@@ -779,7 +819,7 @@ export type NodeSoftware = Message<"warren.v1.NodeSoftware"> & {
  * Use `create(NodeSoftwareSchema)` to create a new message.
  */
 export const NodeSoftwareSchema: GenMessage<NodeSoftware> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 14);
+  messageDesc(file_warren_v1_system, 15);
 
 /**
  * @generated from message warren.v1.NodePackage
@@ -810,7 +850,7 @@ export type NodePackage = Message<"warren.v1.NodePackage"> & {
  * Use `create(NodePackageSchema)` to create a new message.
  */
 export const NodePackageSchema: GenMessage<NodePackage> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 15);
+  messageDesc(file_warren_v1_system, 16);
 
 /**
  * @generated from message warren.v1.PackageVersion
@@ -834,7 +874,7 @@ export type PackageVersion = Message<"warren.v1.PackageVersion"> & {
  * Use `create(PackageVersionSchema)` to create a new message.
  */
 export const PackageVersionSchema: GenMessage<PackageVersion> = /*@__PURE__*/
-  messageDesc(file_warren_v1_system, 16);
+  messageDesc(file_warren_v1_system, 17);
 
 /**
  * What the machine of a node does. It does one step at a time.
