@@ -6402,9 +6402,12 @@ type ServiceFront struct {
 	// name that several services have, the answer is the service of its own stack.
 	Stack string `protobuf:"bytes,11,opt,name=stack,proto3" json:"stack,omitempty"`
 	// The rollout for which warren-ingress must report its requests. Unset if there is none.
-	Compared      *ComparedRollout `protobuf:"bytes,12,opt,name=compared,proto3" json:"compared,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Compared *ComparedRollout `protobuf:"bytes,12,opt,name=compared,proto3" json:"compared,omitempty"`
+	// The same as ContainerSpec.hostname, with its placeholders. While no task of the service has a
+	// hostname that matches this template, the name does not resolve to the task of another stack.
+	HostnameTemplate string `protobuf:"bytes,13,opt,name=hostname_template,json=hostnameTemplate,proto3" json:"hostname_template,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ServiceFront) Reset() {
@@ -6521,6 +6524,13 @@ func (x *ServiceFront) GetCompared() *ComparedRollout {
 	return nil
 }
 
+func (x *ServiceFront) GetHostnameTemplate() string {
+	if x != nil {
+		return x.HostnameTemplate
+	}
+	return ""
+}
+
 // The percentage of a service's new connections that the tasks of one revision receive.
 type RevisionShare struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6599,7 +6609,9 @@ type TaskEndpoint struct {
 	// starting tasks receive the connections to its virtual address, and its names lead to them. So the
 	// programs of a cluster can reach each other before any of them is ready. Published ports and
 	// routes never lead to starting tasks.
-	Starting      bool `protobuf:"varint,12,opt,name=starting,proto3" json:"starting,omitempty"`
+	Starting bool `protobuf:"varint,12,opt,name=starting,proto3" json:"starting,omitempty"`
+	// The hostname in the task's container, which is also a DNS name. Empty if it is the task's id.
+	Hostname      string `protobuf:"bytes,13,opt,name=hostname,proto3" json:"hostname,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6716,6 +6728,13 @@ func (x *TaskEndpoint) GetStarting() bool {
 		return x.Starting
 	}
 	return false
+}
+
+func (x *TaskEndpoint) GetHostname() string {
+	if x != nil {
+		return x.Hostname
+	}
+	return ""
 }
 
 // The node has applied this version of the endpoints.
@@ -7237,7 +7256,7 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\x05tasks\x18\x06 \x03(\v2\x17.warren.v1.TaskEndpointR\x05tasks\x12#\n" +
 	"\rremoved_tasks\x18\a \x03(\tR\fremovedTasks\x12+\n" +
 	"\x11unreachable_nodes\x18\b \x03(\tR\x10unreachableNodes\x12\x1a\n" +
-	"\bisolated\x18\t \x01(\bR\bisolated\"\xaa\x04\n" +
+	"\bisolated\x18\t \x01(\bR\bisolated\"\xd7\x04\n" +
 	"\fServiceFront\x12\x1d\n" +
 	"\n" +
 	"service_id\x18\x01 \x01(\tR\tserviceId\x12!\n" +
@@ -7253,10 +7272,11 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\x0erevision_ports\x18\n" +
 	" \x03(\v2\x18.warren.v1.RevisionPortsR\rrevisionPorts\x12\x14\n" +
 	"\x05stack\x18\v \x01(\tR\x05stack\x126\n" +
-	"\bcompared\x18\f \x01(\v2\x1a.warren.v1.ComparedRolloutR\bcompared\"E\n" +
+	"\bcompared\x18\f \x01(\v2\x1a.warren.v1.ComparedRolloutR\bcompared\x12+\n" +
+	"\x11hostname_template\x18\r \x01(\tR\x10hostnameTemplate\"E\n" +
 	"\rRevisionShare\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x18\n" +
-	"\apercent\x18\x02 \x01(\rR\apercent\"\xfb\x02\n" +
+	"\apercent\x18\x02 \x01(\rR\apercent\"\x97\x03\n" +
 	"\fTaskEndpoint\x12\x17\n" +
 	"\atask_id\x18\x01 \x01(\tR\x06taskId\x12\x1d\n" +
 	"\n" +
@@ -7271,7 +7291,8 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\fexposed_port\x18\n" +
 	" \x01(\rR\vexposedPort\x12!\n" +
 	"\faccepts_ipv6\x18\v \x01(\bR\vacceptsIpv6\x12\x1a\n" +
-	"\bstarting\x18\f \x01(\bR\bstarting\",\n" +
+	"\bstarting\x18\f \x01(\bR\bstarting\x12\x1a\n" +
+	"\bhostname\x18\r \x01(\tR\bhostname\",\n" +
 	"\x10EndpointsInForce\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion*\xa1\x01\n" +
 	"\vBlobFailure\x12\x1c\n" +
