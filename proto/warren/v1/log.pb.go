@@ -244,11 +244,12 @@ type LogSelection struct {
 	Since *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
 	// Only lines written before this time.
 	Until *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=until,proto3" json:"until,omitempty"`
-	// Only lines that match this regular expression (https://github.com/google/re2/wiki/Syntax). Of
-	// lines that are longer than 16 KiB, only the first 16 KiB count.
+	// Only lines that match this regular expression (https://github.com/google/re2/wiki/Syntax). It is
+	// matched against the line without colour codes and without the carriage return at its end. A line
+	// that is longer than 1 MiB is searched in parts of this size.
 	Grep string `protobuf:"bytes,5,opt,name=grep,proto3" json:"grep,omitempty"`
-	// Only lines of this level and higher ones. Nodes recognise the level by the words that programs
-	// write.
+	// Only lines of this level and higher ones. The level that a line declares decides, such as the field
+	// `level` in JSON; otherwise its first level word, such as ERROR.
 	Level         LogLevel `protobuf:"varint,6,opt,name=level,proto3,enum=warren.v1.LogLevel" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

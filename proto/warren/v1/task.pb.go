@@ -418,8 +418,8 @@ type TaskStatus struct {
 	// The desired state of the task is remove, and the node has deleted everything that belonged to
 	// the task: its containers, volumes without a name, secrets and logs.
 	Deleted bool `protobuf:"varint,18,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	// Why the log driver cannot send the output of the task to its receiver. Empty if it can, or if the
-	// driver sends nothing.
+	// Why the receiver of the log driver does not get the task's logs, or not all of them. Empty if it
+	// gets them, or if the driver sends nothing.
 	LogError string `protobuf:"bytes,19,opt,name=log_error,json=logError,proto3" json:"log_error,omitempty"`
 	// The program accepts connections over IPv6 on all ports on which it accepts them over IPv4. Only
 	// such tasks receive connections over IPv6.

@@ -99,16 +99,17 @@ export type LogSelection = Message<"warren.v1.LogSelection"> & {
   until?: Timestamp | undefined;
 
   /**
-   * Only lines that match this regular expression (https://github.com/google/re2/wiki/Syntax). Of
-   * lines that are longer than 16 KiB, only the first 16 KiB count.
+   * Only lines that match this regular expression (https://github.com/google/re2/wiki/Syntax). It is
+   * matched against the line without colour codes and without the carriage return at its end. A line
+   * that is longer than 1 MiB is searched in parts of this size.
    *
    * @generated from field: string grep = 5;
    */
   grep: string;
 
   /**
-   * Only lines of this level and higher ones. Nodes recognise the level by the words that programs
-   * write.
+   * Only lines of this level and higher ones. The level that a line declares decides, such as the field
+   * `level` in JSON; otherwise its first level word, such as ERROR.
    *
    * @generated from field: warren.v1.LogLevel level = 6;
    */

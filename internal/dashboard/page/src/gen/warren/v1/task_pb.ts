@@ -251,8 +251,8 @@ export type TaskStatus = Message<"warren.v1.TaskStatus"> & {
   deleted: boolean;
 
   /**
-   * Why the log driver cannot send the output of the task to its receiver. Empty if it can, or if the
-   * driver sends nothing.
+   * Why the receiver of the log driver does not get the task's logs, or not all of them. Empty if it
+   * gets them, or if the driver sends nothing.
    *
    * @generated from field: string log_error = 19;
    */
