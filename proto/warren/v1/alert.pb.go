@@ -89,6 +89,64 @@ func (AlertKind) EnumDescriptor() ([]byte, []int) {
 	return file_warren_v1_alert_proto_rawDescGZIP(), []int{0}
 }
 
+// How the connection to an SMTP server is encrypted.
+type SmtpTls int32
+
+const (
+	// SMTP_TLS_IMPLICIT on the ports 465 and 2465, and otherwise SMTP_TLS_STARTTLS if there is a user.
+	// Without a user, STARTTLS is used if the server offers it, and its certificate is not verified.
+	SmtpTls_SMTP_TLS_UNSPECIFIED SmtpTls = 0
+	// The server must offer STARTTLS, and have a valid certificate.
+	SmtpTls_SMTP_TLS_STARTTLS SmtpTls = 1
+	// The connection begins with TLS, and the server must have a valid certificate.
+	SmtpTls_SMTP_TLS_IMPLICIT SmtpTls = 2
+	// No encryption. Not allowed with a user.
+	SmtpTls_SMTP_TLS_NONE SmtpTls = 3
+)
+
+// Enum value maps for SmtpTls.
+var (
+	SmtpTls_name = map[int32]string{
+		0: "SMTP_TLS_UNSPECIFIED",
+		1: "SMTP_TLS_STARTTLS",
+		2: "SMTP_TLS_IMPLICIT",
+		3: "SMTP_TLS_NONE",
+	}
+	SmtpTls_value = map[string]int32{
+		"SMTP_TLS_UNSPECIFIED": 0,
+		"SMTP_TLS_STARTTLS":    1,
+		"SMTP_TLS_IMPLICIT":    2,
+		"SMTP_TLS_NONE":        3,
+	}
+)
+
+func (x SmtpTls) Enum() *SmtpTls {
+	p := new(SmtpTls)
+	*p = x
+	return p
+}
+
+func (x SmtpTls) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SmtpTls) Descriptor() protoreflect.EnumDescriptor {
+	return file_warren_v1_alert_proto_enumTypes[1].Descriptor()
+}
+
+func (SmtpTls) Type() protoreflect.EnumType {
+	return &file_warren_v1_alert_proto_enumTypes[1]
+}
+
+func (x SmtpTls) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SmtpTls.Descriptor instead.
+func (SmtpTls) EnumDescriptor() ([]byte, []int) {
+	return file_warren_v1_alert_proto_rawDescGZIP(), []int{1}
+}
+
 type ListAlertsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -653,13 +711,17 @@ func (x *AlertReceiver) GetPaused() bool {
 
 type AlertEmail struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	To    string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
-	From  string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
-	// The SMTP server, as host:port. With port 465, the connection begins with TLS. With others, it
-	// changes to TLS with STARTTLS, which is required if there is a user.
+	// One address, or several with commas between them.
+	To   string `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
+	From string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
+	// The SMTP server, as host:port.
 	Server string `protobuf:"bytes,3,opt,name=server,proto3" json:"server,omitempty"`
 	// Logs in with the password in the secret. Empty: no login.
-	User          string `protobuf:"bytes,4,opt,name=user,proto3" json:"user,omitempty"`
+	User string  `protobuf:"bytes,4,opt,name=user,proto3" json:"user,omitempty"`
+	Tls  SmtpTls `protobuf:"varint,5,opt,name=tls,proto3,enum=warren.v1.SmtpTls" json:"tls,omitempty"`
+	// The name with which the manager greets the server (EHLO). Empty: the manager's host name if it has a
+	// domain, otherwise its IP address.
+	Helo          string `protobuf:"bytes,6,opt,name=helo,proto3" json:"helo,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -718,6 +780,20 @@ func (x *AlertEmail) GetServer() string {
 func (x *AlertEmail) GetUser() string {
 	if x != nil {
 		return x.User
+	}
+	return ""
+}
+
+func (x *AlertEmail) GetTls() SmtpTls {
+	if x != nil {
+		return x.Tls
+	}
+	return SmtpTls_SMTP_TLS_UNSPECIFIED
+}
+
+func (x *AlertEmail) GetHelo() string {
+	if x != nil {
+		return x.Helo
 	}
 	return ""
 }
@@ -885,7 +961,16 @@ type Alert struct {
 	AffectedCount uint32            `protobuf:"varint,16,opt,name=affected_count,json=affectedCount,proto3" json:"affected_count,omitempty"`
 	// The receivers in `pending` that may already have a message saying that the problem exists. They get
 	// a message when it is solved. The other receivers in `pending` then get none.
-	Informed      []string `protobuf:"bytes,17,rep,name=informed,proto3" json:"informed,omitempty"`
+	Informed []string `protobuf:"bytes,17,rep,name=informed,proto3" json:"informed,omitempty"`
+	// The receivers that were paused after they had received the problem. If the problem is solved, they
+	// get that message when they are resumed.
+	Paused []string `protobuf:"bytes,18,rep,name=paused,proto3" json:"paused,omitempty"`
+	// For a problem that can happen again while its alert is open, such as a rollback: when it has last
+	// happened. The alert is repeated each time.
+	HappenedAt *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=happened_at,json=happenedAt,proto3" json:"happened_at,omitempty"`
+	// Identifies the alert among those of all clusters: the dedup_key in PagerDuty. Empty in alerts that
+	// earlier versions have opened, whose dedup_key is `key`.
+	Incident      string `protobuf:"bytes,20,opt,name=incident,proto3" json:"incident,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1039,6 +1124,27 @@ func (x *Alert) GetInformed() []string {
 	return nil
 }
 
+func (x *Alert) GetPaused() []string {
+	if x != nil {
+		return x.Paused
+	}
+	return nil
+}
+
+func (x *Alert) GetHappenedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.HappenedAt
+	}
+	return nil
+}
+
+func (x *Alert) GetIncident() string {
+	if x != nil {
+		return x.Incident
+	}
+	return ""
+}
+
 // The latest attempt to send a message to a receiver.
 type AlertDelivery struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1048,7 +1154,10 @@ type AlertDelivery struct {
 	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	// The time of the first failed attempt since the last success, without test messages. Unset after a
 	// success.
-	FailingSince  *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=failing_since,json=failingSince,proto3" json:"failing_since,omitempty"`
+	FailingSince *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=failing_since,json=failingSince,proto3" json:"failing_since,omitempty"`
+	// When the receiver has last accepted a message. Unset if it never has, or only before an upgrade from
+	// a version without this field.
+	AcceptedAt    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=accepted_at,json=acceptedAt,proto3" json:"accepted_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1111,6 +1220,13 @@ func (x *AlertDelivery) GetFailingSince() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *AlertDelivery) GetAcceptedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.AcceptedAt
+	}
+	return nil
+}
+
 var File_warren_v1_alert_proto protoreflect.FileDescriptor
 
 const file_warren_v1_alert_proto_rawDesc = "" +
@@ -1148,16 +1264,18 @@ const file_warren_v1_alert_proto_rawDesc = "" +
 	"\x05email\x18\x04 \x01(\v2\x15.warren.v1.AlertEmailR\x05email\x12\x1d\n" +
 	"\n" +
 	"only_named\x18\x05 \x01(\bR\tonlyNamed\x12\x16\n" +
-	"\x06paused\x18\x06 \x01(\bR\x06paused\"\x8a\x01\n" +
+	"\x06paused\x18\x06 \x01(\bR\x06paused\"\xd8\x01\n" +
 	"\n" +
 	"AlertEmail\x12\x1a\n" +
 	"\x02to\x18\x01 \x01(\tB\n" +
-	"\xbaH\ar\x05\x10\x03\x18\x80\x02R\x02to\x12\x1e\n" +
+	"\xbaH\ar\x05\x10\x03\x18\x80\x10R\x02to\x12\x1e\n" +
 	"\x04from\x18\x02 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x03\x18\x80\x02R\x04from\x12\"\n" +
 	"\x06server\x18\x03 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x03\x18\x85\x02R\x06server\x12\x1c\n" +
-	"\x04user\x18\x04 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x04user\"\x9a\x01\n" +
+	"\x04user\x18\x04 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x04user\x12.\n" +
+	"\x03tls\x18\x05 \x01(\x0e2\x12.warren.v1.SmtpTlsB\b\xbaH\x05\x82\x01\x02\x10\x01R\x03tls\x12\x1c\n" +
+	"\x04helo\x18\x06 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04helo\"\x9a\x01\n" +
 	"\x12AlertReceiverEntry\x124\n" +
 	"\breceiver\x18\x01 \x01(\v2\x18.warren.v1.AlertReceiverR\breceiver\x124\n" +
 	"\bdelivery\x18\x02 \x01(\v2\x18.warren.v1.AlertDeliveryR\bdelivery\x12\x18\n" +
@@ -1168,7 +1286,7 @@ const file_warren_v1_alert_proto_rawDesc = "" +
 	"\n" +
 	"deliveries\x18\x02 \x03(\v2\x18.warren.v1.AlertDeliveryR\n" +
 	"deliveries\x12\x1c\n" +
-	"\treceivers\x18\x03 \x03(\tR\treceivers\"\xfa\x04\n" +
+	"\treceivers\x18\x03 \x03(\tR\treceivers\"\xeb\x05\n" +
 	"\x05Alert\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
 	"\x06object\x18\x02 \x01(\x0e2\x16.warren.v1.EventObjectR\x06object\x12\x1b\n" +
@@ -1188,12 +1306,18 @@ const file_warren_v1_alert_proto_rawDesc = "" +
 	"\x05state\x18\x0e \x01(\x0e2\x19.warren.v1.ConditionStateR\x05state\x125\n" +
 	"\baffected\x18\x0f \x03(\v2\x19.warren.v1.AffectedObjectR\baffected\x12%\n" +
 	"\x0eaffected_count\x18\x10 \x01(\rR\raffectedCount\x12\x1a\n" +
-	"\binformed\x18\x11 \x03(\tR\binformed\"\xae\x01\n" +
+	"\binformed\x18\x11 \x03(\tR\binformed\x12\x16\n" +
+	"\x06paused\x18\x12 \x03(\tR\x06paused\x12;\n" +
+	"\vhappened_at\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"happenedAt\x12\x1a\n" +
+	"\bincident\x18\x14 \x01(\tR\bincident\"\xeb\x01\n" +
 	"\rAlertDelivery\x12\x1a\n" +
 	"\breceiver\x18\x01 \x01(\tR\breceiver\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12?\n" +
-	"\rfailing_since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\ffailingSince*\xb0\x01\n" +
+	"\rfailing_since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\ffailingSince\x12;\n" +
+	"\vaccepted_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"acceptedAt*\xb0\x01\n" +
 	"\tAlertKind\x12\x1a\n" +
 	"\x16ALERT_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12ALERT_KIND_WEBHOOK\x10\x01\x12\x14\n" +
@@ -1201,7 +1325,12 @@ const file_warren_v1_alert_proto_rawDesc = "" +
 	"\x10ALERT_KIND_TEAMS\x10\x03\x12\x13\n" +
 	"\x0fALERT_KIND_NTFY\x10\x04\x12\x18\n" +
 	"\x14ALERT_KIND_PAGERDUTY\x10\x05\x12\x14\n" +
-	"\x10ALERT_KIND_EMAIL\x10\x062\x8d\x04\n" +
+	"\x10ALERT_KIND_EMAIL\x10\x06*d\n" +
+	"\aSmtpTls\x12\x18\n" +
+	"\x14SMTP_TLS_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11SMTP_TLS_STARTTLS\x10\x01\x12\x15\n" +
+	"\x11SMTP_TLS_IMPLICIT\x10\x02\x12\x11\n" +
+	"\rSMTP_TLS_NONE\x10\x032\x8d\x04\n" +
 	"\fAlertService\x12W\n" +
 	"\n" +
 	"ListAlerts\x12\x1c.warren.v1.ListAlertsRequest\x1a\x1d.warren.v1.ListAlertsResponse\"\fʥ\x19\x05\n" +
@@ -1227,66 +1356,70 @@ func file_warren_v1_alert_proto_rawDescGZIP() []byte {
 	return file_warren_v1_alert_proto_rawDescData
 }
 
-var file_warren_v1_alert_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_warren_v1_alert_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_warren_v1_alert_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_warren_v1_alert_proto_goTypes = []any{
 	(AlertKind)(0),                      // 0: warren.v1.AlertKind
-	(*ListAlertsRequest)(nil),           // 1: warren.v1.ListAlertsRequest
-	(*ListAlertsResponse)(nil),          // 2: warren.v1.ListAlertsResponse
-	(*CreateAlertReceiverRequest)(nil),  // 3: warren.v1.CreateAlertReceiverRequest
-	(*CreateAlertReceiverResponse)(nil), // 4: warren.v1.CreateAlertReceiverResponse
-	(*UpdateAlertReceiverRequest)(nil),  // 5: warren.v1.UpdateAlertReceiverRequest
-	(*UpdateAlertReceiverResponse)(nil), // 6: warren.v1.UpdateAlertReceiverResponse
-	(*DeleteAlertReceiverRequest)(nil),  // 7: warren.v1.DeleteAlertReceiverRequest
-	(*DeleteAlertReceiverResponse)(nil), // 8: warren.v1.DeleteAlertReceiverResponse
-	(*TestAlertRequest)(nil),            // 9: warren.v1.TestAlertRequest
-	(*TestAlertResponse)(nil),           // 10: warren.v1.TestAlertResponse
-	(*AlertReceiver)(nil),               // 11: warren.v1.AlertReceiver
-	(*AlertEmail)(nil),                  // 12: warren.v1.AlertEmail
-	(*AlertReceiverEntry)(nil),          // 13: warren.v1.AlertReceiverEntry
-	(*AlertState)(nil),                  // 14: warren.v1.AlertState
-	(*Alert)(nil),                       // 15: warren.v1.Alert
-	(*AlertDelivery)(nil),               // 16: warren.v1.AlertDelivery
-	(EventObject)(0),                    // 17: warren.v1.EventObject
-	(*timestamppb.Timestamp)(nil),       // 18: google.protobuf.Timestamp
-	(ConditionState)(0),                 // 19: warren.v1.ConditionState
-	(*AffectedObject)(nil),              // 20: warren.v1.AffectedObject
+	(SmtpTls)(0),                        // 1: warren.v1.SmtpTls
+	(*ListAlertsRequest)(nil),           // 2: warren.v1.ListAlertsRequest
+	(*ListAlertsResponse)(nil),          // 3: warren.v1.ListAlertsResponse
+	(*CreateAlertReceiverRequest)(nil),  // 4: warren.v1.CreateAlertReceiverRequest
+	(*CreateAlertReceiverResponse)(nil), // 5: warren.v1.CreateAlertReceiverResponse
+	(*UpdateAlertReceiverRequest)(nil),  // 6: warren.v1.UpdateAlertReceiverRequest
+	(*UpdateAlertReceiverResponse)(nil), // 7: warren.v1.UpdateAlertReceiverResponse
+	(*DeleteAlertReceiverRequest)(nil),  // 8: warren.v1.DeleteAlertReceiverRequest
+	(*DeleteAlertReceiverResponse)(nil), // 9: warren.v1.DeleteAlertReceiverResponse
+	(*TestAlertRequest)(nil),            // 10: warren.v1.TestAlertRequest
+	(*TestAlertResponse)(nil),           // 11: warren.v1.TestAlertResponse
+	(*AlertReceiver)(nil),               // 12: warren.v1.AlertReceiver
+	(*AlertEmail)(nil),                  // 13: warren.v1.AlertEmail
+	(*AlertReceiverEntry)(nil),          // 14: warren.v1.AlertReceiverEntry
+	(*AlertState)(nil),                  // 15: warren.v1.AlertState
+	(*Alert)(nil),                       // 16: warren.v1.Alert
+	(*AlertDelivery)(nil),               // 17: warren.v1.AlertDelivery
+	(EventObject)(0),                    // 18: warren.v1.EventObject
+	(*timestamppb.Timestamp)(nil),       // 19: google.protobuf.Timestamp
+	(ConditionState)(0),                 // 20: warren.v1.ConditionState
+	(*AffectedObject)(nil),              // 21: warren.v1.AffectedObject
 }
 var file_warren_v1_alert_proto_depIdxs = []int32{
-	15, // 0: warren.v1.ListAlertsResponse.alerts:type_name -> warren.v1.Alert
-	13, // 1: warren.v1.ListAlertsResponse.receivers:type_name -> warren.v1.AlertReceiverEntry
-	11, // 2: warren.v1.CreateAlertReceiverRequest.receiver:type_name -> warren.v1.AlertReceiver
-	11, // 3: warren.v1.CreateAlertReceiverResponse.receiver:type_name -> warren.v1.AlertReceiver
-	11, // 4: warren.v1.UpdateAlertReceiverResponse.receiver:type_name -> warren.v1.AlertReceiver
+	16, // 0: warren.v1.ListAlertsResponse.alerts:type_name -> warren.v1.Alert
+	14, // 1: warren.v1.ListAlertsResponse.receivers:type_name -> warren.v1.AlertReceiverEntry
+	12, // 2: warren.v1.CreateAlertReceiverRequest.receiver:type_name -> warren.v1.AlertReceiver
+	12, // 3: warren.v1.CreateAlertReceiverResponse.receiver:type_name -> warren.v1.AlertReceiver
+	12, // 4: warren.v1.UpdateAlertReceiverResponse.receiver:type_name -> warren.v1.AlertReceiver
 	0,  // 5: warren.v1.AlertReceiver.kind:type_name -> warren.v1.AlertKind
-	12, // 6: warren.v1.AlertReceiver.email:type_name -> warren.v1.AlertEmail
-	11, // 7: warren.v1.AlertReceiverEntry.receiver:type_name -> warren.v1.AlertReceiver
-	16, // 8: warren.v1.AlertReceiverEntry.delivery:type_name -> warren.v1.AlertDelivery
-	15, // 9: warren.v1.AlertState.alerts:type_name -> warren.v1.Alert
-	16, // 10: warren.v1.AlertState.deliveries:type_name -> warren.v1.AlertDelivery
-	17, // 11: warren.v1.Alert.object:type_name -> warren.v1.EventObject
-	18, // 12: warren.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	18, // 13: warren.v1.Alert.solved_at:type_name -> google.protobuf.Timestamp
-	18, // 14: warren.v1.Alert.absent_since:type_name -> google.protobuf.Timestamp
-	19, // 15: warren.v1.Alert.state:type_name -> warren.v1.ConditionState
-	20, // 16: warren.v1.Alert.affected:type_name -> warren.v1.AffectedObject
-	18, // 17: warren.v1.AlertDelivery.at:type_name -> google.protobuf.Timestamp
-	18, // 18: warren.v1.AlertDelivery.failing_since:type_name -> google.protobuf.Timestamp
-	1,  // 19: warren.v1.AlertService.ListAlerts:input_type -> warren.v1.ListAlertsRequest
-	3,  // 20: warren.v1.AlertService.CreateAlertReceiver:input_type -> warren.v1.CreateAlertReceiverRequest
-	5,  // 21: warren.v1.AlertService.UpdateAlertReceiver:input_type -> warren.v1.UpdateAlertReceiverRequest
-	7,  // 22: warren.v1.AlertService.DeleteAlertReceiver:input_type -> warren.v1.DeleteAlertReceiverRequest
-	9,  // 23: warren.v1.AlertService.TestAlert:input_type -> warren.v1.TestAlertRequest
-	2,  // 24: warren.v1.AlertService.ListAlerts:output_type -> warren.v1.ListAlertsResponse
-	4,  // 25: warren.v1.AlertService.CreateAlertReceiver:output_type -> warren.v1.CreateAlertReceiverResponse
-	6,  // 26: warren.v1.AlertService.UpdateAlertReceiver:output_type -> warren.v1.UpdateAlertReceiverResponse
-	8,  // 27: warren.v1.AlertService.DeleteAlertReceiver:output_type -> warren.v1.DeleteAlertReceiverResponse
-	10, // 28: warren.v1.AlertService.TestAlert:output_type -> warren.v1.TestAlertResponse
-	24, // [24:29] is the sub-list for method output_type
-	19, // [19:24] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	13, // 6: warren.v1.AlertReceiver.email:type_name -> warren.v1.AlertEmail
+	1,  // 7: warren.v1.AlertEmail.tls:type_name -> warren.v1.SmtpTls
+	12, // 8: warren.v1.AlertReceiverEntry.receiver:type_name -> warren.v1.AlertReceiver
+	17, // 9: warren.v1.AlertReceiverEntry.delivery:type_name -> warren.v1.AlertDelivery
+	16, // 10: warren.v1.AlertState.alerts:type_name -> warren.v1.Alert
+	17, // 11: warren.v1.AlertState.deliveries:type_name -> warren.v1.AlertDelivery
+	18, // 12: warren.v1.Alert.object:type_name -> warren.v1.EventObject
+	19, // 13: warren.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	19, // 14: warren.v1.Alert.solved_at:type_name -> google.protobuf.Timestamp
+	19, // 15: warren.v1.Alert.absent_since:type_name -> google.protobuf.Timestamp
+	20, // 16: warren.v1.Alert.state:type_name -> warren.v1.ConditionState
+	21, // 17: warren.v1.Alert.affected:type_name -> warren.v1.AffectedObject
+	19, // 18: warren.v1.Alert.happened_at:type_name -> google.protobuf.Timestamp
+	19, // 19: warren.v1.AlertDelivery.at:type_name -> google.protobuf.Timestamp
+	19, // 20: warren.v1.AlertDelivery.failing_since:type_name -> google.protobuf.Timestamp
+	19, // 21: warren.v1.AlertDelivery.accepted_at:type_name -> google.protobuf.Timestamp
+	2,  // 22: warren.v1.AlertService.ListAlerts:input_type -> warren.v1.ListAlertsRequest
+	4,  // 23: warren.v1.AlertService.CreateAlertReceiver:input_type -> warren.v1.CreateAlertReceiverRequest
+	6,  // 24: warren.v1.AlertService.UpdateAlertReceiver:input_type -> warren.v1.UpdateAlertReceiverRequest
+	8,  // 25: warren.v1.AlertService.DeleteAlertReceiver:input_type -> warren.v1.DeleteAlertReceiverRequest
+	10, // 26: warren.v1.AlertService.TestAlert:input_type -> warren.v1.TestAlertRequest
+	3,  // 27: warren.v1.AlertService.ListAlerts:output_type -> warren.v1.ListAlertsResponse
+	5,  // 28: warren.v1.AlertService.CreateAlertReceiver:output_type -> warren.v1.CreateAlertReceiverResponse
+	7,  // 29: warren.v1.AlertService.UpdateAlertReceiver:output_type -> warren.v1.UpdateAlertReceiverResponse
+	9,  // 30: warren.v1.AlertService.DeleteAlertReceiver:output_type -> warren.v1.DeleteAlertReceiverResponse
+	11, // 31: warren.v1.AlertService.TestAlert:output_type -> warren.v1.TestAlertResponse
+	27, // [27:32] is the sub-list for method output_type
+	22, // [22:27] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_alert_proto_init() }
@@ -1303,7 +1436,7 @@ func file_warren_v1_alert_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_alert_proto_rawDesc), len(file_warren_v1_alert_proto_rawDesc)),
-			NumEnums:      1,
+			NumEnums:      2,
 			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,

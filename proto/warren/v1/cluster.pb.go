@@ -362,7 +362,10 @@ type ClusterSpec struct {
 	OnlyUsedServices bool `protobuf:"varint,19,opt,name=only_used_services,json=onlyUsedServices,proto3" json:"only_used_services,omitempty"`
 	// Where `warrenctl` gets Warren's packages when it adds and upgrades machines. Unset: from the package
 	// repositories that the machines already use.
-	Packages      *PackageSource `protobuf:"bytes,20,opt,name=packages,proto3" json:"packages,omitempty"`
+	Packages *PackageSource `protobuf:"bytes,20,opt,name=packages,proto3" json:"packages,omitempty"`
+	// The certificates of private CAs, one in each entry, as PEM. The managers trust them, in addition to
+	// the CAs of their machines, in all connections to servers outside the cluster.
+	TrustedCas    []string `protobuf:"bytes,21,rep,name=trusted_cas,json=trustedCas,proto3" json:"trusted_cas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -533,6 +536,13 @@ func (x *ClusterSpec) GetOnlyUsedServices() bool {
 func (x *ClusterSpec) GetPackages() *PackageSource {
 	if x != nil {
 		return x.Packages
+	}
+	return nil
+}
+
+func (x *ClusterSpec) GetTrustedCas() []string {
+	if x != nil {
+		return x.TrustedCas
 	}
 	return nil
 }
@@ -792,7 +802,7 @@ type DashboardSettings struct {
 	// The id that the identity provider has given the dashboard.
 	// UpdateClusterRequest.oidc_client_secret sets its password there.
 	ClientId string `protobuf:"bytes,3,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
-	// The claim with the groups of a user. Default: groups.
+	// The claim with the groups of a user. Dots select a nested claim: realm_access.roles. Default: groups.
 	GroupsClaim string `protobuf:"bytes,4,opt,name=groups_claim,json=groupsClaim,proto3" json:"groups_claim,omitempty"`
 	// The role of each group: viewer, operator or admin. Users of several groups have the highest
 	// role. Nobody else can sign in.
@@ -1782,7 +1792,7 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x03 \x01(\x04R\n" +
-	"generation\"\xc2\n" +
+	"generation\"\xf4\n" +
 	"\n" +
 	"\vClusterSpec\x12B\n" +
 	"\x04name\x18\x01 \x01(\tB.\xbaH+\xd8\x01\x01r&2$^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$R\x04name\x12[\n" +
@@ -1807,7 +1817,9 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\tdashboard\x18\x11 \x01(\v2\x1c.warren.v1.DashboardSettingsR\tdashboard\x12*\n" +
 	"\x11image_space_bytes\x18\x12 \x01(\x04R\x0fimageSpaceBytes\x12,\n" +
 	"\x12only_used_services\x18\x13 \x01(\bR\x10onlyUsedServices\x124\n" +
-	"\bpackages\x18\x14 \x01(\v2\x18.warren.v1.PackageSourceR\bpackages\x1aU\n" +
+	"\bpackages\x18\x14 \x01(\v2\x18.warren.v1.PackageSourceR\bpackages\x120\n" +
+	"\vtrusted_cas\x18\x15 \x03(\tB\x0f\xbaH\f\x92\x01\t\x10\x14\"\x05r\x03\x18\x80@R\n" +
+	"trustedCas\x1aU\n" +
 	"\x10StackQuotasEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
 	"\x05value\x18\x02 \x01(\v2\x15.warren.v1.StackQuotaR\x05value:\x028\x01B\x0f\n" +

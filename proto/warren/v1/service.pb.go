@@ -1538,9 +1538,11 @@ type RolloutOrders struct {
 	// The name of the user who made the last request.
 	By string `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
 	// What the rollout to the current revision does not wait for. The next revision clears it.
-	Overrides     *RolloutOverrides `protobuf:"bytes,5,opt,name=overrides,proto3" json:"overrides,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Overrides *RolloutOverrides `protobuf:"bytes,5,opt,name=overrides,proto3" json:"overrides,omitempty"`
+	// Rollout.started_at of the latest rollback that a user has accepted.
+	AcceptedRollback *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=accepted_rollback,json=acceptedRollback,proto3" json:"accepted_rollback,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RolloutOrders) Reset() {
@@ -1604,6 +1606,13 @@ func (x *RolloutOrders) GetBy() string {
 func (x *RolloutOrders) GetOverrides() *RolloutOverrides {
 	if x != nil {
 		return x.Overrides
+	}
+	return nil
+}
+
+func (x *RolloutOrders) GetAcceptedRollback() *timestamppb.Timestamp {
+	if x != nil {
+		return x.AcceptedRollback
 	}
 	return nil
 }
@@ -4442,6 +4451,94 @@ func (x *PromoteRolloutResponse) GetService() *Service {
 	return nil
 }
 
+type AcceptRollbackRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ref           string                 `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcceptRollbackRequest) Reset() {
+	*x = AcceptRollbackRequest{}
+	mi := &file_warren_v1_service_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcceptRollbackRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcceptRollbackRequest) ProtoMessage() {}
+
+func (x *AcceptRollbackRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_service_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcceptRollbackRequest.ProtoReflect.Descriptor instead.
+func (*AcceptRollbackRequest) Descriptor() ([]byte, []int) {
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{48}
+}
+
+func (x *AcceptRollbackRequest) GetRef() string {
+	if x != nil {
+		return x.Ref
+	}
+	return ""
+}
+
+type AcceptRollbackResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       *Service               `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcceptRollbackResponse) Reset() {
+	*x = AcceptRollbackResponse{}
+	mi := &file_warren_v1_service_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcceptRollbackResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcceptRollbackResponse) ProtoMessage() {}
+
+func (x *AcceptRollbackResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_service_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcceptRollbackResponse.ProtoReflect.Descriptor instead.
+func (*AcceptRollbackResponse) Descriptor() ([]byte, []int) {
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *AcceptRollbackResponse) GetService() *Service {
+	if x != nil {
+		return x.Service
+	}
+	return nil
+}
+
 type RebalanceServiceRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ref           string                 `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
@@ -4451,7 +4548,7 @@ type RebalanceServiceRequest struct {
 
 func (x *RebalanceServiceRequest) Reset() {
 	*x = RebalanceServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[48]
+	mi := &file_warren_v1_service_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4463,7 +4560,7 @@ func (x *RebalanceServiceRequest) String() string {
 func (*RebalanceServiceRequest) ProtoMessage() {}
 
 func (x *RebalanceServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[48]
+	mi := &file_warren_v1_service_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4476,7 +4573,7 @@ func (x *RebalanceServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceServiceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{48}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RebalanceServiceRequest) GetRef() string {
@@ -4497,7 +4594,7 @@ type RebalanceServiceResponse struct {
 
 func (x *RebalanceServiceResponse) Reset() {
 	*x = RebalanceServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[49]
+	mi := &file_warren_v1_service_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4509,7 +4606,7 @@ func (x *RebalanceServiceResponse) String() string {
 func (*RebalanceServiceResponse) ProtoMessage() {}
 
 func (x *RebalanceServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[49]
+	mi := &file_warren_v1_service_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4522,7 +4619,7 @@ func (x *RebalanceServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceServiceResponse.ProtoReflect.Descriptor instead.
 func (*RebalanceServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{49}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RebalanceServiceResponse) GetService() *Service {
@@ -4550,7 +4647,7 @@ type RerunJobRequest struct {
 
 func (x *RerunJobRequest) Reset() {
 	*x = RerunJobRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[50]
+	mi := &file_warren_v1_service_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4562,7 +4659,7 @@ func (x *RerunJobRequest) String() string {
 func (*RerunJobRequest) ProtoMessage() {}
 
 func (x *RerunJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[50]
+	mi := &file_warren_v1_service_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4575,7 +4672,7 @@ func (x *RerunJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RerunJobRequest.ProtoReflect.Descriptor instead.
 func (*RerunJobRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{50}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RerunJobRequest) GetRef() string {
@@ -4601,7 +4698,7 @@ type RerunJobResponse struct {
 
 func (x *RerunJobResponse) Reset() {
 	*x = RerunJobResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[51]
+	mi := &file_warren_v1_service_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4613,7 +4710,7 @@ func (x *RerunJobResponse) String() string {
 func (*RerunJobResponse) ProtoMessage() {}
 
 func (x *RerunJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[51]
+	mi := &file_warren_v1_service_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4626,7 +4723,7 @@ func (x *RerunJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RerunJobResponse.ProtoReflect.Descriptor instead.
 func (*RerunJobResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{51}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RerunJobResponse) GetService() *Service {
@@ -4645,7 +4742,7 @@ type StopJobRequest struct {
 
 func (x *StopJobRequest) Reset() {
 	*x = StopJobRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[52]
+	mi := &file_warren_v1_service_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4657,7 +4754,7 @@ func (x *StopJobRequest) String() string {
 func (*StopJobRequest) ProtoMessage() {}
 
 func (x *StopJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[52]
+	mi := &file_warren_v1_service_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4670,7 +4767,7 @@ func (x *StopJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopJobRequest.ProtoReflect.Descriptor instead.
 func (*StopJobRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{52}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *StopJobRequest) GetRef() string {
@@ -4689,7 +4786,7 @@ type StopJobResponse struct {
 
 func (x *StopJobResponse) Reset() {
 	*x = StopJobResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[53]
+	mi := &file_warren_v1_service_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4701,7 +4798,7 @@ func (x *StopJobResponse) String() string {
 func (*StopJobResponse) ProtoMessage() {}
 
 func (x *StopJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[53]
+	mi := &file_warren_v1_service_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4714,7 +4811,7 @@ func (x *StopJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopJobResponse.ProtoReflect.Descriptor instead.
 func (*StopJobResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{53}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *StopJobResponse) GetService() *Service {
@@ -4734,7 +4831,7 @@ type ScaleServiceRequest struct {
 
 func (x *ScaleServiceRequest) Reset() {
 	*x = ScaleServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[54]
+	mi := &file_warren_v1_service_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4746,7 +4843,7 @@ func (x *ScaleServiceRequest) String() string {
 func (*ScaleServiceRequest) ProtoMessage() {}
 
 func (x *ScaleServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[54]
+	mi := &file_warren_v1_service_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4759,7 +4856,7 @@ func (x *ScaleServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScaleServiceRequest.ProtoReflect.Descriptor instead.
 func (*ScaleServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{54}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ScaleServiceRequest) GetRef() string {
@@ -4785,7 +4882,7 @@ type ScaleServiceResponse struct {
 
 func (x *ScaleServiceResponse) Reset() {
 	*x = ScaleServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[55]
+	mi := &file_warren_v1_service_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4797,7 +4894,7 @@ func (x *ScaleServiceResponse) String() string {
 func (*ScaleServiceResponse) ProtoMessage() {}
 
 func (x *ScaleServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[55]
+	mi := &file_warren_v1_service_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4810,7 +4907,7 @@ func (x *ScaleServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScaleServiceResponse.ProtoReflect.Descriptor instead.
 func (*ScaleServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{55}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ScaleServiceResponse) GetService() *Service {
@@ -4829,7 +4926,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[56]
+	mi := &file_warren_v1_service_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4841,7 +4938,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[56]
+	mi := &file_warren_v1_service_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4854,7 +4951,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{56}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DeleteServiceRequest) GetRef() string {
@@ -4873,7 +4970,7 @@ type DeleteServiceResponse struct {
 
 func (x *DeleteServiceResponse) Reset() {
 	*x = DeleteServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[57]
+	mi := &file_warren_v1_service_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4885,7 +4982,7 @@ func (x *DeleteServiceResponse) String() string {
 func (*DeleteServiceResponse) ProtoMessage() {}
 
 func (x *DeleteServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[57]
+	mi := &file_warren_v1_service_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4898,7 +4995,7 @@ func (x *DeleteServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceResponse.ProtoReflect.Descriptor instead.
 func (*DeleteServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{57}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DeleteServiceResponse) GetService() *Service {
@@ -4917,7 +5014,7 @@ type WatchServiceRequest struct {
 
 func (x *WatchServiceRequest) Reset() {
 	*x = WatchServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[58]
+	mi := &file_warren_v1_service_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4929,7 +5026,7 @@ func (x *WatchServiceRequest) String() string {
 func (*WatchServiceRequest) ProtoMessage() {}
 
 func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[58]
+	mi := &file_warren_v1_service_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4942,7 +5039,7 @@ func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceRequest.ProtoReflect.Descriptor instead.
 func (*WatchServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{58}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *WatchServiceRequest) GetRef() string {
@@ -4966,7 +5063,7 @@ type WatchServiceResponse struct {
 
 func (x *WatchServiceResponse) Reset() {
 	*x = WatchServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[59]
+	mi := &file_warren_v1_service_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4978,7 +5075,7 @@ func (x *WatchServiceResponse) String() string {
 func (*WatchServiceResponse) ProtoMessage() {}
 
 func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[59]
+	mi := &file_warren_v1_service_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4991,7 +5088,7 @@ func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceResponse.ProtoReflect.Descriptor instead.
 func (*WatchServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{59}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *WatchServiceResponse) GetService() *Service {
@@ -5117,13 +5214,14 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\aawaited\x18\x12 \x03(\v2\x19.warren.v1.AwaitedServiceR\aawaited\"F\n" +
 	"\x0eAwaitedService\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\xa8\x01\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xf1\x01\n" +
 	"\rRolloutOrders\x12\x16\n" +
 	"\x06paused\x18\x01 \x01(\bR\x06paused\x12\x18\n" +
 	"\aresumes\x18\x02 \x01(\x04R\aresumes\x12\x1a\n" +
 	"\bpromotes\x18\x03 \x01(\x04R\bpromotes\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x129\n" +
-	"\toverrides\x18\x05 \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\"X\n" +
+	"\toverrides\x18\x05 \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\x12G\n" +
+	"\x11accepted_rollback\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x10acceptedRollback\"X\n" +
 	"\x10RolloutOverrides\x12\"\n" +
 	"\fdependencies\x18\x01 \x01(\bR\fdependencies\x12 \n" +
 	"\vunavailable\x18\x02 \x01(\bR\vunavailable\"o\n" +
@@ -5342,6 +5440,11 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"F\n" +
 	"\x16PromoteRolloutResponse\x12,\n" +
+	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\"5\n" +
+	"\x15AcceptRollbackRequest\x12\x1c\n" +
+	"\x03ref\x18\x01 \x01(\tB\n" +
+	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"F\n" +
+	"\x16AcceptRollbackResponse\x12,\n" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\"7\n" +
 	"\x17RebalanceServiceRequest\x12\x1c\n" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
@@ -5437,7 +5540,7 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x13PLANNED_ACTION_KEEP\x10\x01\x12\x19\n" +
 	"\x15PLANNED_ACTION_CREATE\x10\x02\x12\x1a\n" +
 	"\x16PLANNED_ACTION_REPLACE\x10\x03\x12\x17\n" +
-	"\x13PLANNED_ACTION_STOP\x10\x042\xa4\v\n" +
+	"\x13PLANNED_ACTION_STOP\x10\x042\x88\f\n" +
 	"\x0eServiceService\x12^\n" +
 	"\rCreateService\x12\x1f.warren.v1.CreateServiceRequest\x1a .warren.v1.CreateServiceResponse\"\n" +
 	"ʥ\x19\x06\n" +
@@ -5462,6 +5565,8 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\rResumeRollout\x12\x1f.warren.v1.ResumeRolloutRequest\x1a .warren.v1.ResumeRolloutResponse\"\vʥ\x19\a\n" +
 	"\x03\x02\x03\a\x18\x01\x12b\n" +
 	"\x0ePromoteRollout\x12 .warren.v1.PromoteRolloutRequest\x1a!.warren.v1.PromoteRolloutResponse\"\vʥ\x19\a\n" +
+	"\x03\x02\x03\a\x18\x01\x12b\n" +
+	"\x0eAcceptRollback\x12 .warren.v1.AcceptRollbackRequest\x1a!.warren.v1.AcceptRollbackResponse\"\vʥ\x19\a\n" +
 	"\x03\x02\x03\a\x18\x01\x12h\n" +
 	"\x10RebalanceService\x12\".warren.v1.RebalanceServiceRequest\x1a#.warren.v1.RebalanceServiceResponse\"\vʥ\x19\a\n" +
 	"\x03\x02\x03\a\x18\x01\x12P\n" +
@@ -5485,7 +5590,7 @@ func file_warren_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_warren_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
+var file_warren_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
 var file_warren_v1_service_proto_goTypes = []any{
 	(UpdateObstacleCode)(0),          // 0: warren.v1.UpdateObstacleCode
 	(RolloutState)(0),                // 1: warren.v1.RolloutState
@@ -5544,186 +5649,192 @@ var file_warren_v1_service_proto_goTypes = []any{
 	(*ResumeRolloutResponse)(nil),    // 54: warren.v1.ResumeRolloutResponse
 	(*PromoteRolloutRequest)(nil),    // 55: warren.v1.PromoteRolloutRequest
 	(*PromoteRolloutResponse)(nil),   // 56: warren.v1.PromoteRolloutResponse
-	(*RebalanceServiceRequest)(nil),  // 57: warren.v1.RebalanceServiceRequest
-	(*RebalanceServiceResponse)(nil), // 58: warren.v1.RebalanceServiceResponse
-	(*RerunJobRequest)(nil),          // 59: warren.v1.RerunJobRequest
-	(*RerunJobResponse)(nil),         // 60: warren.v1.RerunJobResponse
-	(*StopJobRequest)(nil),           // 61: warren.v1.StopJobRequest
-	(*StopJobResponse)(nil),          // 62: warren.v1.StopJobResponse
-	(*ScaleServiceRequest)(nil),      // 63: warren.v1.ScaleServiceRequest
-	(*ScaleServiceResponse)(nil),     // 64: warren.v1.ScaleServiceResponse
-	(*DeleteServiceRequest)(nil),     // 65: warren.v1.DeleteServiceRequest
-	(*DeleteServiceResponse)(nil),    // 66: warren.v1.DeleteServiceResponse
-	(*WatchServiceRequest)(nil),      // 67: warren.v1.WatchServiceRequest
-	(*WatchServiceResponse)(nil),     // 68: warren.v1.WatchServiceResponse
-	nil,                              // 69: warren.v1.NewerImage.PlatformDigestsEntry
-	nil,                              // 70: warren.v1.ServiceSpec.LabelsEntry
-	(*Meta)(nil),                     // 71: warren.v1.Meta
-	(*JobRun)(nil),                   // 72: warren.v1.JobRun
-	(*JobOrders)(nil),                // 73: warren.v1.JobOrders
-	(*RequestComparison)(nil),        // 74: warren.v1.RequestComparison
-	(*timestamppb.Timestamp)(nil),    // 75: google.protobuf.Timestamp
-	(*Route)(nil),                    // 76: warren.v1.Route
-	(*Reason)(nil),                   // 77: warren.v1.Reason
-	(Protocol)(0),                    // 78: warren.v1.Protocol
-	(*ReplicatedJobMode)(nil),        // 79: warren.v1.ReplicatedJobMode
-	(*GlobalJobMode)(nil),            // 80: warren.v1.GlobalJobMode
-	(*TaskSpec)(nil),                 // 81: warren.v1.TaskSpec
-	(*Dependency)(nil),               // 82: warren.v1.Dependency
-	(*JobPolicy)(nil),                // 83: warren.v1.JobPolicy
-	(*durationpb.Duration)(nil),      // 84: google.protobuf.Duration
-	(*PortSpec)(nil),                 // 85: warren.v1.PortSpec
-	(RequestCheck)(0),                // 86: warren.v1.RequestCheck
-	(*StepProgress)(nil),             // 87: warren.v1.StepProgress
-	(TaskState)(0),                   // 88: warren.v1.TaskState
-	(*Condition)(nil),                // 89: warren.v1.Condition
+	(*AcceptRollbackRequest)(nil),    // 57: warren.v1.AcceptRollbackRequest
+	(*AcceptRollbackResponse)(nil),   // 58: warren.v1.AcceptRollbackResponse
+	(*RebalanceServiceRequest)(nil),  // 59: warren.v1.RebalanceServiceRequest
+	(*RebalanceServiceResponse)(nil), // 60: warren.v1.RebalanceServiceResponse
+	(*RerunJobRequest)(nil),          // 61: warren.v1.RerunJobRequest
+	(*RerunJobResponse)(nil),         // 62: warren.v1.RerunJobResponse
+	(*StopJobRequest)(nil),           // 63: warren.v1.StopJobRequest
+	(*StopJobResponse)(nil),          // 64: warren.v1.StopJobResponse
+	(*ScaleServiceRequest)(nil),      // 65: warren.v1.ScaleServiceRequest
+	(*ScaleServiceResponse)(nil),     // 66: warren.v1.ScaleServiceResponse
+	(*DeleteServiceRequest)(nil),     // 67: warren.v1.DeleteServiceRequest
+	(*DeleteServiceResponse)(nil),    // 68: warren.v1.DeleteServiceResponse
+	(*WatchServiceRequest)(nil),      // 69: warren.v1.WatchServiceRequest
+	(*WatchServiceResponse)(nil),     // 70: warren.v1.WatchServiceResponse
+	nil,                              // 71: warren.v1.NewerImage.PlatformDigestsEntry
+	nil,                              // 72: warren.v1.ServiceSpec.LabelsEntry
+	(*Meta)(nil),                     // 73: warren.v1.Meta
+	(*JobRun)(nil),                   // 74: warren.v1.JobRun
+	(*JobOrders)(nil),                // 75: warren.v1.JobOrders
+	(*RequestComparison)(nil),        // 76: warren.v1.RequestComparison
+	(*timestamppb.Timestamp)(nil),    // 77: google.protobuf.Timestamp
+	(*Route)(nil),                    // 78: warren.v1.Route
+	(*Reason)(nil),                   // 79: warren.v1.Reason
+	(Protocol)(0),                    // 80: warren.v1.Protocol
+	(*ReplicatedJobMode)(nil),        // 81: warren.v1.ReplicatedJobMode
+	(*GlobalJobMode)(nil),            // 82: warren.v1.GlobalJobMode
+	(*TaskSpec)(nil),                 // 83: warren.v1.TaskSpec
+	(*Dependency)(nil),               // 84: warren.v1.Dependency
+	(*JobPolicy)(nil),                // 85: warren.v1.JobPolicy
+	(*durationpb.Duration)(nil),      // 86: google.protobuf.Duration
+	(*PortSpec)(nil),                 // 87: warren.v1.PortSpec
+	(RequestCheck)(0),                // 88: warren.v1.RequestCheck
+	(*StepProgress)(nil),             // 89: warren.v1.StepProgress
+	(TaskState)(0),                   // 90: warren.v1.TaskState
+	(*Condition)(nil),                // 91: warren.v1.Condition
 }
 var file_warren_v1_service_proto_depIdxs = []int32{
-	71,  // 0: warren.v1.Service.meta:type_name -> warren.v1.Meta
+	73,  // 0: warren.v1.Service.meta:type_name -> warren.v1.Meta
 	21,  // 1: warren.v1.Service.spec:type_name -> warren.v1.ServiceSpec
 	19,  // 2: warren.v1.Service.endpoint:type_name -> warren.v1.ServiceEndpoint
 	15,  // 3: warren.v1.Service.rollout:type_name -> warren.v1.Rollout
 	17,  // 4: warren.v1.Service.orders:type_name -> warren.v1.RolloutOrders
-	72,  // 5: warren.v1.Service.job:type_name -> warren.v1.JobRun
-	73,  // 6: warren.v1.Service.job_orders:type_name -> warren.v1.JobOrders
+	74,  // 5: warren.v1.Service.job:type_name -> warren.v1.JobRun
+	75,  // 6: warren.v1.Service.job_orders:type_name -> warren.v1.JobOrders
 	14,  // 7: warren.v1.Service.revision_ports:type_name -> warren.v1.RevisionPorts
 	10,  // 8: warren.v1.Service.image_updates:type_name -> warren.v1.ImageUpdates
-	74,  // 9: warren.v1.Service.request_comparison:type_name -> warren.v1.RequestComparison
+	76,  // 9: warren.v1.Service.request_comparison:type_name -> warren.v1.RequestComparison
 	12,  // 10: warren.v1.ImageUpdates.newer:type_name -> warren.v1.NewerImage
 	13,  // 11: warren.v1.ImageUpdates.failed:type_name -> warren.v1.FailedImage
 	12,  // 12: warren.v1.ImageUpdates.current:type_name -> warren.v1.NewerImage
-	75,  // 13: warren.v1.ImageUpdates.outdated_since:type_name -> google.protobuf.Timestamp
+	77,  // 13: warren.v1.ImageUpdates.outdated_since:type_name -> google.protobuf.Timestamp
 	11,  // 14: warren.v1.ImageUpdates.check_obstacle:type_name -> warren.v1.UpdateObstacle
 	11,  // 15: warren.v1.ImageUpdates.install_obstacle:type_name -> warren.v1.UpdateObstacle
 	0,   // 16: warren.v1.UpdateObstacle.code:type_name -> warren.v1.UpdateObstacleCode
-	75,  // 17: warren.v1.UpdateObstacle.since:type_name -> google.protobuf.Timestamp
-	75,  // 18: warren.v1.UpdateObstacle.until:type_name -> google.protobuf.Timestamp
-	75,  // 19: warren.v1.UpdateObstacle.alert_at:type_name -> google.protobuf.Timestamp
-	75,  // 20: warren.v1.NewerImage.built_at:type_name -> google.protobuf.Timestamp
-	75,  // 21: warren.v1.NewerImage.found_at:type_name -> google.protobuf.Timestamp
-	69,  // 22: warren.v1.NewerImage.platform_digests:type_name -> warren.v1.NewerImage.PlatformDigestsEntry
-	75,  // 23: warren.v1.FailedImage.at:type_name -> google.protobuf.Timestamp
+	77,  // 17: warren.v1.UpdateObstacle.since:type_name -> google.protobuf.Timestamp
+	77,  // 18: warren.v1.UpdateObstacle.until:type_name -> google.protobuf.Timestamp
+	77,  // 19: warren.v1.UpdateObstacle.alert_at:type_name -> google.protobuf.Timestamp
+	77,  // 20: warren.v1.NewerImage.built_at:type_name -> google.protobuf.Timestamp
+	77,  // 21: warren.v1.NewerImage.found_at:type_name -> google.protobuf.Timestamp
+	71,  // 22: warren.v1.NewerImage.platform_digests:type_name -> warren.v1.NewerImage.PlatformDigestsEntry
+	77,  // 23: warren.v1.FailedImage.at:type_name -> google.protobuf.Timestamp
 	20,  // 24: warren.v1.RevisionPorts.ports:type_name -> warren.v1.PublishedPort
-	76,  // 25: warren.v1.RevisionPorts.routes:type_name -> warren.v1.Route
+	78,  // 25: warren.v1.RevisionPorts.routes:type_name -> warren.v1.Route
 	1,   // 26: warren.v1.Rollout.state:type_name -> warren.v1.RolloutState
-	75,  // 27: warren.v1.Rollout.started_at:type_name -> google.protobuf.Timestamp
-	75,  // 28: warren.v1.Rollout.since:type_name -> google.protobuf.Timestamp
-	75,  // 29: warren.v1.Rollout.advanced_at:type_name -> google.protobuf.Timestamp
-	75,  // 30: warren.v1.Rollout.step_since:type_name -> google.protobuf.Timestamp
-	75,  // 31: warren.v1.Rollout.keep_until:type_name -> google.protobuf.Timestamp
-	77,  // 32: warren.v1.Rollout.reason:type_name -> warren.v1.Reason
-	75,  // 33: warren.v1.Rollout.missing_since:type_name -> google.protobuf.Timestamp
+	77,  // 27: warren.v1.Rollout.started_at:type_name -> google.protobuf.Timestamp
+	77,  // 28: warren.v1.Rollout.since:type_name -> google.protobuf.Timestamp
+	77,  // 29: warren.v1.Rollout.advanced_at:type_name -> google.protobuf.Timestamp
+	77,  // 30: warren.v1.Rollout.step_since:type_name -> google.protobuf.Timestamp
+	77,  // 31: warren.v1.Rollout.keep_until:type_name -> google.protobuf.Timestamp
+	79,  // 32: warren.v1.Rollout.reason:type_name -> warren.v1.Reason
+	77,  // 33: warren.v1.Rollout.missing_since:type_name -> google.protobuf.Timestamp
 	16,  // 34: warren.v1.Rollout.awaited:type_name -> warren.v1.AwaitedService
 	18,  // 35: warren.v1.RolloutOrders.overrides:type_name -> warren.v1.RolloutOverrides
-	20,  // 36: warren.v1.ServiceEndpoint.ports:type_name -> warren.v1.PublishedPort
-	78,  // 37: warren.v1.PublishedPort.protocol:type_name -> warren.v1.Protocol
-	70,  // 38: warren.v1.ServiceSpec.labels:type_name -> warren.v1.ServiceSpec.LabelsEntry
-	26,  // 39: warren.v1.ServiceSpec.replicated:type_name -> warren.v1.ReplicatedMode
-	27,  // 40: warren.v1.ServiceSpec.global:type_name -> warren.v1.GlobalMode
-	79,  // 41: warren.v1.ServiceSpec.replicated_job:type_name -> warren.v1.ReplicatedJobMode
-	80,  // 42: warren.v1.ServiceSpec.global_job:type_name -> warren.v1.GlobalJobMode
-	81,  // 43: warren.v1.ServiceSpec.task:type_name -> warren.v1.TaskSpec
-	28,  // 44: warren.v1.ServiceSpec.placement:type_name -> warren.v1.Placement
-	29,  // 45: warren.v1.ServiceSpec.update:type_name -> warren.v1.UpdatePolicy
-	24,  // 46: warren.v1.ServiceSpec.networks:type_name -> warren.v1.NetworkAttachment
-	25,  // 47: warren.v1.ServiceSpec.endpoint:type_name -> warren.v1.EndpointSpec
-	29,  // 48: warren.v1.ServiceSpec.rollback:type_name -> warren.v1.UpdatePolicy
-	23,  // 49: warren.v1.ServiceSpec.node_loss:type_name -> warren.v1.NodeLossPolicy
-	82,  // 50: warren.v1.ServiceSpec.depends_on:type_name -> warren.v1.Dependency
-	83,  // 51: warren.v1.ServiceSpec.job:type_name -> warren.v1.JobPolicy
-	76,  // 52: warren.v1.ServiceSpec.routes:type_name -> warren.v1.Route
-	22,  // 53: warren.v1.ServiceSpec.auto_update:type_name -> warren.v1.AutoUpdate
-	2,   // 54: warren.v1.AutoUpdate.level:type_name -> warren.v1.AutoUpdateLevel
-	84,  // 55: warren.v1.AutoUpdate.min_age:type_name -> google.protobuf.Duration
-	3,   // 56: warren.v1.NodeLossPolicy.action:type_name -> warren.v1.NodeLossAction
-	84,  // 57: warren.v1.NodeLossPolicy.wait:type_name -> google.protobuf.Duration
-	4,   // 58: warren.v1.EndpointSpec.mode:type_name -> warren.v1.EndpointMode
-	85,  // 59: warren.v1.EndpointSpec.ports:type_name -> warren.v1.PortSpec
-	84,  // 60: warren.v1.UpdatePolicy.delay:type_name -> google.protobuf.Duration
-	7,   // 61: warren.v1.UpdatePolicy.order:type_name -> warren.v1.UpdateOrder
-	84,  // 62: warren.v1.UpdatePolicy.monitor:type_name -> google.protobuf.Duration
-	5,   // 63: warren.v1.UpdatePolicy.failure_action:type_name -> warren.v1.FailureAction
-	84,  // 64: warren.v1.UpdatePolicy.progress_deadline:type_name -> google.protobuf.Duration
-	6,   // 65: warren.v1.UpdatePolicy.strategy:type_name -> warren.v1.RolloutStrategy
-	30,  // 66: warren.v1.UpdatePolicy.canary:type_name -> warren.v1.CanaryStep
-	84,  // 67: warren.v1.UpdatePolicy.keep:type_name -> google.protobuf.Duration
-	86,  // 68: warren.v1.UpdatePolicy.request_check:type_name -> warren.v1.RequestCheck
-	84,  // 69: warren.v1.CanaryStep.hold:type_name -> google.protobuf.Duration
-	71,  // 70: warren.v1.Revision.meta:type_name -> warren.v1.Meta
-	81,  // 71: warren.v1.Revision.task:type_name -> warren.v1.TaskSpec
-	32,  // 72: warren.v1.Revision.outcome:type_name -> warren.v1.RolloutOutcome
-	87,  // 73: warren.v1.Revision.steps:type_name -> warren.v1.StepProgress
-	1,   // 74: warren.v1.RolloutOutcome.state:type_name -> warren.v1.RolloutState
-	75,  // 75: warren.v1.RolloutOutcome.at:type_name -> google.protobuf.Timestamp
-	75,  // 76: warren.v1.ServiceProgress.reason_at:type_name -> google.protobuf.Timestamp
-	34,  // 77: warren.v1.ServiceProgress.slots:type_name -> warren.v1.SlotProgress
-	77,  // 78: warren.v1.ServiceProgress.reason_details:type_name -> warren.v1.Reason
-	77,  // 79: warren.v1.ServiceProgress.stuck_reason:type_name -> warren.v1.Reason
-	75,  // 80: warren.v1.ServiceProgress.stuck_at:type_name -> google.protobuf.Timestamp
-	88,  // 81: warren.v1.SlotProgress.state:type_name -> warren.v1.TaskState
-	9,   // 82: warren.v1.ServiceEntry.service:type_name -> warren.v1.Service
-	33,  // 83: warren.v1.ServiceEntry.progress:type_name -> warren.v1.ServiceProgress
-	89,  // 84: warren.v1.ServiceEntry.condition:type_name -> warren.v1.Condition
-	21,  // 85: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	9,   // 86: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
-	35,  // 87: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
-	35,  // 88: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
-	21,  // 89: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	18,  // 90: warren.v1.UpdateServiceRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	9,   // 91: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
-	44,  // 92: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
-	45,  // 93: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
-	8,   // 94: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
-	9,   // 95: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
-	50,  // 96: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
-	31,  // 97: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
-	9,   // 98: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
-	18,  // 99: warren.v1.ResumeRolloutRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	9,   // 100: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
-	9,   // 101: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
-	9,   // 102: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
-	9,   // 103: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
-	9,   // 104: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
-	9,   // 105: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
-	9,   // 106: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
-	9,   // 107: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
-	33,  // 108: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
-	89,  // 109: warren.v1.WatchServiceResponse.condition:type_name -> warren.v1.Condition
-	36,  // 110: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
-	38,  // 111: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
-	40,  // 112: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
-	42,  // 113: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
-	63,  // 114: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
-	65,  // 115: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
-	46,  // 116: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
-	48,  // 117: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
-	51,  // 118: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
-	53,  // 119: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
-	55,  // 120: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
-	57,  // 121: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
-	59,  // 122: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
-	61,  // 123: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
-	67,  // 124: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
-	37,  // 125: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
-	39,  // 126: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
-	41,  // 127: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
-	43,  // 128: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
-	64,  // 129: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
-	66,  // 130: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
-	47,  // 131: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
-	49,  // 132: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
-	52,  // 133: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
-	54,  // 134: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
-	56,  // 135: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
-	58,  // 136: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
-	60,  // 137: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
-	62,  // 138: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
-	68,  // 139: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
-	125, // [125:140] is the sub-list for method output_type
-	110, // [110:125] is the sub-list for method input_type
-	110, // [110:110] is the sub-list for extension type_name
-	110, // [110:110] is the sub-list for extension extendee
-	0,   // [0:110] is the sub-list for field type_name
+	77,  // 36: warren.v1.RolloutOrders.accepted_rollback:type_name -> google.protobuf.Timestamp
+	20,  // 37: warren.v1.ServiceEndpoint.ports:type_name -> warren.v1.PublishedPort
+	80,  // 38: warren.v1.PublishedPort.protocol:type_name -> warren.v1.Protocol
+	72,  // 39: warren.v1.ServiceSpec.labels:type_name -> warren.v1.ServiceSpec.LabelsEntry
+	26,  // 40: warren.v1.ServiceSpec.replicated:type_name -> warren.v1.ReplicatedMode
+	27,  // 41: warren.v1.ServiceSpec.global:type_name -> warren.v1.GlobalMode
+	81,  // 42: warren.v1.ServiceSpec.replicated_job:type_name -> warren.v1.ReplicatedJobMode
+	82,  // 43: warren.v1.ServiceSpec.global_job:type_name -> warren.v1.GlobalJobMode
+	83,  // 44: warren.v1.ServiceSpec.task:type_name -> warren.v1.TaskSpec
+	28,  // 45: warren.v1.ServiceSpec.placement:type_name -> warren.v1.Placement
+	29,  // 46: warren.v1.ServiceSpec.update:type_name -> warren.v1.UpdatePolicy
+	24,  // 47: warren.v1.ServiceSpec.networks:type_name -> warren.v1.NetworkAttachment
+	25,  // 48: warren.v1.ServiceSpec.endpoint:type_name -> warren.v1.EndpointSpec
+	29,  // 49: warren.v1.ServiceSpec.rollback:type_name -> warren.v1.UpdatePolicy
+	23,  // 50: warren.v1.ServiceSpec.node_loss:type_name -> warren.v1.NodeLossPolicy
+	84,  // 51: warren.v1.ServiceSpec.depends_on:type_name -> warren.v1.Dependency
+	85,  // 52: warren.v1.ServiceSpec.job:type_name -> warren.v1.JobPolicy
+	78,  // 53: warren.v1.ServiceSpec.routes:type_name -> warren.v1.Route
+	22,  // 54: warren.v1.ServiceSpec.auto_update:type_name -> warren.v1.AutoUpdate
+	2,   // 55: warren.v1.AutoUpdate.level:type_name -> warren.v1.AutoUpdateLevel
+	86,  // 56: warren.v1.AutoUpdate.min_age:type_name -> google.protobuf.Duration
+	3,   // 57: warren.v1.NodeLossPolicy.action:type_name -> warren.v1.NodeLossAction
+	86,  // 58: warren.v1.NodeLossPolicy.wait:type_name -> google.protobuf.Duration
+	4,   // 59: warren.v1.EndpointSpec.mode:type_name -> warren.v1.EndpointMode
+	87,  // 60: warren.v1.EndpointSpec.ports:type_name -> warren.v1.PortSpec
+	86,  // 61: warren.v1.UpdatePolicy.delay:type_name -> google.protobuf.Duration
+	7,   // 62: warren.v1.UpdatePolicy.order:type_name -> warren.v1.UpdateOrder
+	86,  // 63: warren.v1.UpdatePolicy.monitor:type_name -> google.protobuf.Duration
+	5,   // 64: warren.v1.UpdatePolicy.failure_action:type_name -> warren.v1.FailureAction
+	86,  // 65: warren.v1.UpdatePolicy.progress_deadline:type_name -> google.protobuf.Duration
+	6,   // 66: warren.v1.UpdatePolicy.strategy:type_name -> warren.v1.RolloutStrategy
+	30,  // 67: warren.v1.UpdatePolicy.canary:type_name -> warren.v1.CanaryStep
+	86,  // 68: warren.v1.UpdatePolicy.keep:type_name -> google.protobuf.Duration
+	88,  // 69: warren.v1.UpdatePolicy.request_check:type_name -> warren.v1.RequestCheck
+	86,  // 70: warren.v1.CanaryStep.hold:type_name -> google.protobuf.Duration
+	73,  // 71: warren.v1.Revision.meta:type_name -> warren.v1.Meta
+	83,  // 72: warren.v1.Revision.task:type_name -> warren.v1.TaskSpec
+	32,  // 73: warren.v1.Revision.outcome:type_name -> warren.v1.RolloutOutcome
+	89,  // 74: warren.v1.Revision.steps:type_name -> warren.v1.StepProgress
+	1,   // 75: warren.v1.RolloutOutcome.state:type_name -> warren.v1.RolloutState
+	77,  // 76: warren.v1.RolloutOutcome.at:type_name -> google.protobuf.Timestamp
+	77,  // 77: warren.v1.ServiceProgress.reason_at:type_name -> google.protobuf.Timestamp
+	34,  // 78: warren.v1.ServiceProgress.slots:type_name -> warren.v1.SlotProgress
+	79,  // 79: warren.v1.ServiceProgress.reason_details:type_name -> warren.v1.Reason
+	79,  // 80: warren.v1.ServiceProgress.stuck_reason:type_name -> warren.v1.Reason
+	77,  // 81: warren.v1.ServiceProgress.stuck_at:type_name -> google.protobuf.Timestamp
+	90,  // 82: warren.v1.SlotProgress.state:type_name -> warren.v1.TaskState
+	9,   // 83: warren.v1.ServiceEntry.service:type_name -> warren.v1.Service
+	33,  // 84: warren.v1.ServiceEntry.progress:type_name -> warren.v1.ServiceProgress
+	91,  // 85: warren.v1.ServiceEntry.condition:type_name -> warren.v1.Condition
+	21,  // 86: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	9,   // 87: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
+	35,  // 88: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
+	35,  // 89: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
+	21,  // 90: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	18,  // 91: warren.v1.UpdateServiceRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	9,   // 92: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
+	44,  // 93: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
+	45,  // 94: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
+	8,   // 95: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
+	9,   // 96: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
+	50,  // 97: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
+	31,  // 98: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
+	9,   // 99: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
+	18,  // 100: warren.v1.ResumeRolloutRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	9,   // 101: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
+	9,   // 102: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
+	9,   // 103: warren.v1.AcceptRollbackResponse.service:type_name -> warren.v1.Service
+	9,   // 104: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 105: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
+	9,   // 106: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
+	9,   // 107: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 108: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 109: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
+	33,  // 110: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
+	91,  // 111: warren.v1.WatchServiceResponse.condition:type_name -> warren.v1.Condition
+	36,  // 112: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
+	38,  // 113: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
+	40,  // 114: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
+	42,  // 115: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
+	65,  // 116: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
+	67,  // 117: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
+	46,  // 118: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
+	48,  // 119: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
+	51,  // 120: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
+	53,  // 121: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
+	55,  // 122: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
+	57,  // 123: warren.v1.ServiceService.AcceptRollback:input_type -> warren.v1.AcceptRollbackRequest
+	59,  // 124: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
+	61,  // 125: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
+	63,  // 126: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
+	69,  // 127: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
+	37,  // 128: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
+	39,  // 129: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
+	41,  // 130: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
+	43,  // 131: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
+	66,  // 132: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
+	68,  // 133: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
+	47,  // 134: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
+	49,  // 135: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
+	52,  // 136: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
+	54,  // 137: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
+	56,  // 138: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
+	58,  // 139: warren.v1.ServiceService.AcceptRollback:output_type -> warren.v1.AcceptRollbackResponse
+	60,  // 140: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
+	62,  // 141: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
+	64,  // 142: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
+	70,  // 143: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
+	128, // [128:144] is the sub-list for method output_type
+	112, // [112:128] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_service_proto_init() }
@@ -5754,7 +5865,7 @@ func file_warren_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_service_proto_rawDesc), len(file_warren_v1_service_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   62,
+			NumMessages:   64,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -56,6 +56,9 @@ const (
 	// ServiceServicePromoteRolloutProcedure is the procedure name of the ServiceService's
 	// PromoteRollout RPC.
 	ServiceServicePromoteRolloutProcedure = "/warren.v1.ServiceService/PromoteRollout"
+	// ServiceServiceAcceptRollbackProcedure is the procedure name of the ServiceService's
+	// AcceptRollback RPC.
+	ServiceServiceAcceptRollbackProcedure = "/warren.v1.ServiceService/AcceptRollback"
 	// ServiceServiceRebalanceServiceProcedure is the procedure name of the ServiceService's
 	// RebalanceService RPC.
 	ServiceServiceRebalanceServiceProcedure = "/warren.v1.ServiceService/RebalanceService"
@@ -149,6 +152,13 @@ var (
 			Procedure:  ServiceServicePromoteRolloutProcedure,
 		}
 	})
+	serviceServiceAcceptRollbackSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_warren_v1_service_proto.Services().ByName("ServiceService").Methods().ByName("AcceptRollback"),
+			Procedure:  ServiceServiceAcceptRollbackProcedure,
+		}
+	})
 	serviceServiceRebalanceServiceSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeUnary,
@@ -205,6 +215,9 @@ type ServiceServiceClient interface {
 	ResumeRollout(context.Context, *v1.ResumeRolloutRequest) (*v1.ResumeRolloutResponse, error)
 	// Moves a canary rollout to its next step, or switches a blue-green rollout to the new tasks.
 	PromoteRollout(context.Context, *v1.PromoteRolloutRequest) (*v1.PromoteRolloutResponse, error)
+	// Accepts that an update has failed and was rolled back, which closes the alert about it. No task
+	// changes. Fails with failed_precondition if the latest rollout is no rollback.
+	AcceptRollback(context.Context, *v1.AcceptRollbackRequest) (*v1.AcceptRollbackResponse, error)
 	// Moves tasks from the nodes with the most tasks of the service to those with the fewest. It
 	// moves as few tasks as possible.
 	RebalanceService(context.Context, *v1.RebalanceServiceRequest) (*v1.RebalanceServiceResponse, error)
@@ -270,6 +283,9 @@ type ServiceServiceHandler interface {
 	ResumeRollout(context.Context, *v1.ResumeRolloutRequest) (*v1.ResumeRolloutResponse, error)
 	// Moves a canary rollout to its next step, or switches a blue-green rollout to the new tasks.
 	PromoteRollout(context.Context, *v1.PromoteRolloutRequest) (*v1.PromoteRolloutResponse, error)
+	// Accepts that an update has failed and was rolled back, which closes the alert about it. No task
+	// changes. Fails with failed_precondition if the latest rollout is no rollback.
+	AcceptRollback(context.Context, *v1.AcceptRollbackRequest) (*v1.AcceptRollbackResponse, error)
 	// Moves tasks from the nodes with the most tasks of the service to those with the fewest. It
 	// moves as few tasks as possible.
 	RebalanceService(context.Context, *v1.RebalanceServiceRequest) (*v1.RebalanceServiceResponse, error)
@@ -299,6 +315,7 @@ func RegisterServiceServiceHandler(server *connect.Server, svc ServiceServiceHan
 		connect.Method{Spec: serviceServicePauseRolloutSpec(), Handler: adapter.pauseRollout},
 		connect.Method{Spec: serviceServiceResumeRolloutSpec(), Handler: adapter.resumeRollout},
 		connect.Method{Spec: serviceServicePromoteRolloutSpec(), Handler: adapter.promoteRollout},
+		connect.Method{Spec: serviceServiceAcceptRollbackSpec(), Handler: adapter.acceptRollback},
 		connect.Method{Spec: serviceServiceRebalanceServiceSpec(), Handler: adapter.rebalanceService},
 		connect.Method{Spec: serviceServiceRerunJobSpec(), Handler: adapter.rerunJob},
 		connect.Method{Spec: serviceServiceStopJobSpec(), Handler: adapter.stopJob},
@@ -367,6 +384,10 @@ func (UnimplementedServiceServiceHandler) ResumeRollout(context.Context, *v1.Res
 
 func (UnimplementedServiceServiceHandler) PromoteRollout(context.Context, *v1.PromoteRolloutRequest) (*v1.PromoteRolloutResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "warren.v1.ServiceService.PromoteRollout is not implemented")
+}
+
+func (UnimplementedServiceServiceHandler) AcceptRollback(context.Context, *v1.AcceptRollbackRequest) (*v1.AcceptRollbackResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "warren.v1.ServiceService.AcceptRollback is not implemented")
 }
 
 func (UnimplementedServiceServiceHandler) RebalanceService(context.Context, *v1.RebalanceServiceRequest) (*v1.RebalanceServiceResponse, error) {
@@ -472,6 +493,14 @@ func (c *serviceServiceClient) ResumeRollout(ctx context.Context, req *v1.Resume
 func (c *serviceServiceClient) PromoteRollout(ctx context.Context, req *v1.PromoteRolloutRequest) (*v1.PromoteRolloutResponse, error) {
 	var res v1.PromoteRolloutResponse
 	if err := c.client.CallUnary(ctx, serviceServicePromoteRolloutSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *serviceServiceClient) AcceptRollback(ctx context.Context, req *v1.AcceptRollbackRequest) (*v1.AcceptRollbackResponse, error) {
+	var res v1.AcceptRollbackResponse
+	if err := c.client.CallUnary(ctx, serviceServiceAcceptRollbackSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -637,6 +666,18 @@ func (h serviceServiceHandler) promoteRollout(ctx context.Context, _ connect.Spe
 		return err
 	}
 	res, err := h.svc.PromoteRollout(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h serviceServiceHandler) acceptRollback(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.AcceptRollbackRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.AcceptRollback(ctx, &req)
 	if err != nil {
 		return err
 	}

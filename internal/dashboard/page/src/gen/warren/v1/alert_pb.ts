@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/alert.proto.
  */
 export const file_warren_v1_alert: GenFile = /*@__PURE__*/
-  fileDesc("ChV3YXJyZW4vdjEvYWxlcnQucHJvdG8SCXdhcnJlbi52MSITChFMaXN0QWxlcnRzUmVxdWVzdCJoChJMaXN0QWxlcnRzUmVzcG9uc2USIAoGYWxlcnRzGAEgAygLMhAud2FycmVuLnYxLkFsZXJ0EjAKCXJlY2VpdmVycxgCIAMoCzIdLndhcnJlbi52MS5BbGVydFJlY2VpdmVyRW50cnkiXAoaQ3JlYXRlQWxlcnRSZWNlaXZlclJlcXVlc3QSKgoIcmVjZWl2ZXIYASABKAsyGC53YXJyZW4udjEuQWxlcnRSZWNlaXZlchISCgV2YWx1ZRgCIAEoDEIDgAEBIkkKG0NyZWF0ZUFsZXJ0UmVjZWl2ZXJSZXNwb25zZRIqCghyZWNlaXZlchgBIAEoCzIYLndhcnJlbi52MS5BbGVydFJlY2VpdmVyIkoKGlVwZGF0ZUFsZXJ0UmVjZWl2ZXJSZXF1ZXN0EgwKBG5hbWUYASABKAkSEwoGcGF1c2VkGAIgASgISACIAQFCCQoHX3BhdXNlZCJJChtVcGRhdGVBbGVydFJlY2VpdmVyUmVzcG9uc2USKgoIcmVjZWl2ZXIYASABKAsyGC53YXJyZW4udjEuQWxlcnRSZWNlaXZlciIqChpEZWxldGVBbGVydFJlY2VpdmVyUmVxdWVzdBIMCgRuYW1lGAEgASgJIkIKG0RlbGV0ZUFsZXJ0UmVjZWl2ZXJSZXNwb25zZRIQCghzZXJ2aWNlcxgBIAMoCRIRCglzY2hlZHVsZXMYAiADKAkiIAoQVGVzdEFsZXJ0UmVxdWVzdBIMCgRuYW1lGAEgASgJIiUKEVRlc3RBbGVydFJlc3BvbnNlEhAKCHByb2JsZW1zGAEgASgNIpsBCg1BbGVydFJlY2VpdmVyEgwKBG5hbWUYASABKAkSIgoEa2luZBgCIAEoDjIULndhcnJlbi52MS5BbGVydEtpbmQSDgoGc2VjcmV0GAMgASgJEiQKBWVtYWlsGAQgASgLMhUud2FycmVuLnYxLkFsZXJ0RW1haWwSEgoKb25seV9uYW1lZBgFIAEoCBIOCgZwYXVzZWQYBiABKAgiRAoKQWxlcnRFbWFpbBIKCgJ0bxgBIAEoCRIMCgRmcm9tGAIgASgJEg4KBnNlcnZlchgDIAEoCRIMCgR1c2VyGAQgASgJIn0KEkFsZXJ0UmVjZWl2ZXJFbnRyeRIqCghyZWNlaXZlchgBIAEoCzIYLndhcnJlbi52MS5BbGVydFJlY2VpdmVyEioKCGRlbGl2ZXJ5GAIgASgLMhgud2FycmVuLnYxLkFsZXJ0RGVsaXZlcnkSDwoHd2FpdGluZxgDIAEoDSJvCgpBbGVydFN0YXRlEiAKBmFsZXJ0cxgBIAMoCzIQLndhcnJlbi52MS5BbGVydBIsCgpkZWxpdmVyaWVzGAIgAygLMhgud2FycmVuLnYxLkFsZXJ0RGVsaXZlcnkSEQoJcmVjZWl2ZXJzGAMgAygJItgDCgVBbGVydBILCgNrZXkYASABKAkSJgoGb2JqZWN0GAIgASgOMhYud2FycmVuLnYxLkV2ZW50T2JqZWN0EhEKCW9iamVjdF9pZBgDIAEoCRITCgtvYmplY3RfbmFtZRgEIAEoCRIPCgdwcm9ibGVtGAUgASgJEikKBXNpbmNlGAYgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBItCglzb2x2ZWRfYXQYByABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg8KB3BlbmRpbmcYCCADKAkSMAoMYWJzZW50X3NpbmNlGAkgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIOCgZyZW1lZHkYCiABKAkSDwoHY29tbWFuZBgNIAEoCRIPCgdyZW1vdmVkGAsgASgIEhEKCXJlY2VpdmVycxgMIAMoCRIoCgVzdGF0ZRgOIAEoDjIZLndhcnJlbi52MS5Db25kaXRpb25TdGF0ZRIrCghhZmZlY3RlZBgPIAMoCzIZLndhcnJlbi52MS5BZmZlY3RlZE9iamVjdBIWCg5hZmZlY3RlZF9jb3VudBgQIAEoDRIQCghpbmZvcm1lZBgRIAMoCSKLAQoNQWxlcnREZWxpdmVyeRIQCghyZWNlaXZlchgBIAEoCRImCgJhdBgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDQoFZXJyb3IYAyABKAkSMQoNZmFpbGluZ19zaW5jZRgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAqsAEKCUFsZXJ0S2luZBIaChZBTEVSVF9LSU5EX1VOU1BFQ0lGSUVEEAASFgoSQUxFUlRfS0lORF9XRUJIT09LEAESFAoQQUxFUlRfS0lORF9TTEFDSxACEhQKEEFMRVJUX0tJTkRfVEVBTVMQAxITCg9BTEVSVF9LSU5EX05URlkQBBIYChRBTEVSVF9LSU5EX1BBR0VSRFVUWRAFEhQKEEFMRVJUX0tJTkRfRU1BSUwQBjKNBAoMQWxlcnRTZXJ2aWNlElcKCkxpc3RBbGVydHMSHC53YXJyZW4udjEuTGlzdEFsZXJ0c1JlcXVlc3QaHS53YXJyZW4udjEuTGlzdEFsZXJ0c1Jlc3BvbnNlIgyQAgHKpRkFCgMBAgMSbwoTQ3JlYXRlQWxlcnRSZWNlaXZlchIlLndhcnJlbi52MS5DcmVhdGVBbGVydFJlY2VpdmVyUmVxdWVzdBomLndhcnJlbi52MS5DcmVhdGVBbGVydFJlY2VpdmVyUmVzcG9uc2UiCcqlGQUKAQMYARJvChNVcGRhdGVBbGVydFJlY2VpdmVyEiUud2FycmVuLnYxLlVwZGF0ZUFsZXJ0UmVjZWl2ZXJSZXF1ZXN0GiYud2FycmVuLnYxLlVwZGF0ZUFsZXJ0UmVjZWl2ZXJSZXNwb25zZSIJyqUZBQoBAxgBEm8KE0RlbGV0ZUFsZXJ0UmVjZWl2ZXISJS53YXJyZW4udjEuRGVsZXRlQWxlcnRSZWNlaXZlclJlcXVlc3QaJi53YXJyZW4udjEuRGVsZXRlQWxlcnRSZWNlaXZlclJlc3BvbnNlIgnKpRkFCgEDGAESUQoJVGVzdEFsZXJ0Ehsud2FycmVuLnYxLlRlc3RBbGVydFJlcXVlc3QaHC53YXJyZW4udjEuVGVzdEFsZXJ0UmVzcG9uc2UiCcqlGQUKAQMYAUIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_condition, file_warren_v1_event]);
+  fileDesc("ChV3YXJyZW4vdjEvYWxlcnQucHJvdG8SCXdhcnJlbi52MSITChFMaXN0QWxlcnRzUmVxdWVzdCJoChJMaXN0QWxlcnRzUmVzcG9uc2USIAoGYWxlcnRzGAEgAygLMhAud2FycmVuLnYxLkFsZXJ0EjAKCXJlY2VpdmVycxgCIAMoCzIdLndhcnJlbi52MS5BbGVydFJlY2VpdmVyRW50cnkiXAoaQ3JlYXRlQWxlcnRSZWNlaXZlclJlcXVlc3QSKgoIcmVjZWl2ZXIYASABKAsyGC53YXJyZW4udjEuQWxlcnRSZWNlaXZlchISCgV2YWx1ZRgCIAEoDEIDgAEBIkkKG0NyZWF0ZUFsZXJ0UmVjZWl2ZXJSZXNwb25zZRIqCghyZWNlaXZlchgBIAEoCzIYLndhcnJlbi52MS5BbGVydFJlY2VpdmVyIkoKGlVwZGF0ZUFsZXJ0UmVjZWl2ZXJSZXF1ZXN0EgwKBG5hbWUYASABKAkSEwoGcGF1c2VkGAIgASgISACIAQFCCQoHX3BhdXNlZCJJChtVcGRhdGVBbGVydFJlY2VpdmVyUmVzcG9uc2USKgoIcmVjZWl2ZXIYASABKAsyGC53YXJyZW4udjEuQWxlcnRSZWNlaXZlciIqChpEZWxldGVBbGVydFJlY2VpdmVyUmVxdWVzdBIMCgRuYW1lGAEgASgJIkIKG0RlbGV0ZUFsZXJ0UmVjZWl2ZXJSZXNwb25zZRIQCghzZXJ2aWNlcxgBIAMoCRIRCglzY2hlZHVsZXMYAiADKAkiIAoQVGVzdEFsZXJ0UmVxdWVzdBIMCgRuYW1lGAEgASgJIiUKEVRlc3RBbGVydFJlc3BvbnNlEhAKCHByb2JsZW1zGAEgASgNIpsBCg1BbGVydFJlY2VpdmVyEgwKBG5hbWUYASABKAkSIgoEa2luZBgCIAEoDjIULndhcnJlbi52MS5BbGVydEtpbmQSDgoGc2VjcmV0GAMgASgJEiQKBWVtYWlsGAQgASgLMhUud2FycmVuLnYxLkFsZXJ0RW1haWwSEgoKb25seV9uYW1lZBgFIAEoCBIOCgZwYXVzZWQYBiABKAgicwoKQWxlcnRFbWFpbBIKCgJ0bxgBIAEoCRIMCgRmcm9tGAIgASgJEg4KBnNlcnZlchgDIAEoCRIMCgR1c2VyGAQgASgJEh8KA3RscxgFIAEoDjISLndhcnJlbi52MS5TbXRwVGxzEgwKBGhlbG8YBiABKAkifQoSQWxlcnRSZWNlaXZlckVudHJ5EioKCHJlY2VpdmVyGAEgASgLMhgud2FycmVuLnYxLkFsZXJ0UmVjZWl2ZXISKgoIZGVsaXZlcnkYAiABKAsyGC53YXJyZW4udjEuQWxlcnREZWxpdmVyeRIPCgd3YWl0aW5nGAMgASgNIm8KCkFsZXJ0U3RhdGUSIAoGYWxlcnRzGAEgAygLMhAud2FycmVuLnYxLkFsZXJ0EiwKCmRlbGl2ZXJpZXMYAiADKAsyGC53YXJyZW4udjEuQWxlcnREZWxpdmVyeRIRCglyZWNlaXZlcnMYAyADKAkiqwQKBUFsZXJ0EgsKA2tleRgBIAEoCRImCgZvYmplY3QYAiABKA4yFi53YXJyZW4udjEuRXZlbnRPYmplY3QSEQoJb2JqZWN0X2lkGAMgASgJEhMKC29iamVjdF9uYW1lGAQgASgJEg8KB3Byb2JsZW0YBSABKAkSKQoFc2luY2UYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi0KCXNvbHZlZF9hdBgHIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDwoHcGVuZGluZxgIIAMoCRIwCgxhYnNlbnRfc2luY2UYCSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg4KBnJlbWVkeRgKIAEoCRIPCgdjb21tYW5kGA0gASgJEg8KB3JlbW92ZWQYCyABKAgSEQoJcmVjZWl2ZXJzGAwgAygJEigKBXN0YXRlGA4gASgOMhkud2FycmVuLnYxLkNvbmRpdGlvblN0YXRlEisKCGFmZmVjdGVkGA8gAygLMhkud2FycmVuLnYxLkFmZmVjdGVkT2JqZWN0EhYKDmFmZmVjdGVkX2NvdW50GBAgASgNEhAKCGluZm9ybWVkGBEgAygJEg4KBnBhdXNlZBgSIAMoCRIvCgtoYXBwZW5lZF9hdBgTIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASEAoIaW5jaWRlbnQYFCABKAkivAEKDUFsZXJ0RGVsaXZlcnkSEAoIcmVjZWl2ZXIYASABKAkSJgoCYXQYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg0KBWVycm9yGAMgASgJEjEKDWZhaWxpbmdfc2luY2UYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi8KC2FjY2VwdGVkX2F0GAUgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCqwAQoJQWxlcnRLaW5kEhoKFkFMRVJUX0tJTkRfVU5TUEVDSUZJRUQQABIWChJBTEVSVF9LSU5EX1dFQkhPT0sQARIUChBBTEVSVF9LSU5EX1NMQUNLEAISFAoQQUxFUlRfS0lORF9URUFNUxADEhMKD0FMRVJUX0tJTkRfTlRGWRAEEhgKFEFMRVJUX0tJTkRfUEFHRVJEVVRZEAUSFAoQQUxFUlRfS0lORF9FTUFJTBAGKmQKB1NtdHBUbHMSGAoUU01UUF9UTFNfVU5TUEVDSUZJRUQQABIVChFTTVRQX1RMU19TVEFSVFRMUxABEhUKEVNNVFBfVExTX0lNUExJQ0lUEAISEQoNU01UUF9UTFNfTk9ORRADMo0ECgxBbGVydFNlcnZpY2USVwoKTGlzdEFsZXJ0cxIcLndhcnJlbi52MS5MaXN0QWxlcnRzUmVxdWVzdBodLndhcnJlbi52MS5MaXN0QWxlcnRzUmVzcG9uc2UiDJACAcqlGQUKAwECAxJvChNDcmVhdGVBbGVydFJlY2VpdmVyEiUud2FycmVuLnYxLkNyZWF0ZUFsZXJ0UmVjZWl2ZXJSZXF1ZXN0GiYud2FycmVuLnYxLkNyZWF0ZUFsZXJ0UmVjZWl2ZXJSZXNwb25zZSIJyqUZBQoBAxgBEm8KE1VwZGF0ZUFsZXJ0UmVjZWl2ZXISJS53YXJyZW4udjEuVXBkYXRlQWxlcnRSZWNlaXZlclJlcXVlc3QaJi53YXJyZW4udjEuVXBkYXRlQWxlcnRSZWNlaXZlclJlc3BvbnNlIgnKpRkFCgEDGAESbwoTRGVsZXRlQWxlcnRSZWNlaXZlchIlLndhcnJlbi52MS5EZWxldGVBbGVydFJlY2VpdmVyUmVxdWVzdBomLndhcnJlbi52MS5EZWxldGVBbGVydFJlY2VpdmVyUmVzcG9uc2UiCcqlGQUKAQMYARJRCglUZXN0QWxlcnQSGy53YXJyZW4udjEuVGVzdEFsZXJ0UmVxdWVzdBocLndhcnJlbi52MS5UZXN0QWxlcnRSZXNwb25zZSIJyqUZBQoBAxgBQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_condition, file_warren_v1_event]);
 
 /**
  * @generated from message warren.v1.ListAlertsRequest
@@ -278,6 +278,8 @@ export const AlertReceiverSchema: GenMessage<AlertReceiver> = /*@__PURE__*/
  */
 export type AlertEmail = Message<"warren.v1.AlertEmail"> & {
   /**
+   * One address, or several with commas between them.
+   *
    * @generated from field: string to = 1;
    */
   to: string;
@@ -288,8 +290,7 @@ export type AlertEmail = Message<"warren.v1.AlertEmail"> & {
   from: string;
 
   /**
-   * The SMTP server, as host:port. With port 465, the connection begins with TLS. With others, it
-   * changes to TLS with STARTTLS, which is required if there is a user.
+   * The SMTP server, as host:port.
    *
    * @generated from field: string server = 3;
    */
@@ -301,6 +302,19 @@ export type AlertEmail = Message<"warren.v1.AlertEmail"> & {
    * @generated from field: string user = 4;
    */
   user: string;
+
+  /**
+   * @generated from field: warren.v1.SmtpTls tls = 5;
+   */
+  tls: SmtpTls;
+
+  /**
+   * The name with which the manager greets the server (EHLO). Empty: the manager's host name if it has a
+   * domain, otherwise its IP address.
+   *
+   * @generated from field: string helo = 6;
+   */
+  helo: string;
 };
 
 /**
@@ -496,6 +510,30 @@ export type Alert = Message<"warren.v1.Alert"> & {
    * @generated from field: repeated string informed = 17;
    */
   informed: string[];
+
+  /**
+   * The receivers that were paused after they had received the problem. If the problem is solved, they
+   * get that message when they are resumed.
+   *
+   * @generated from field: repeated string paused = 18;
+   */
+  paused: string[];
+
+  /**
+   * For a problem that can happen again while its alert is open, such as a rollback: when it has last
+   * happened. The alert is repeated each time.
+   *
+   * @generated from field: google.protobuf.Timestamp happened_at = 19;
+   */
+  happenedAt?: Timestamp | undefined;
+
+  /**
+   * Identifies the alert among those of all clusters: the dedup_key in PagerDuty. Empty in alerts that
+   * earlier versions have opened, whose dedup_key is `key`.
+   *
+   * @generated from field: string incident = 20;
+   */
+  incident: string;
 };
 
 /**
@@ -535,6 +573,14 @@ export type AlertDelivery = Message<"warren.v1.AlertDelivery"> & {
    * @generated from field: google.protobuf.Timestamp failing_since = 4;
    */
   failingSince?: Timestamp | undefined;
+
+  /**
+   * When the receiver has last accepted a message. Unset if it never has, or only before an upgrade from
+   * a version without this field.
+   *
+   * @generated from field: google.protobuf.Timestamp accepted_at = 5;
+   */
+  acceptedAt?: Timestamp | undefined;
 };
 
 /**
@@ -599,6 +645,48 @@ export enum AlertKind {
  */
 export const AlertKindSchema: GenEnum<AlertKind> = /*@__PURE__*/
   enumDesc(file_warren_v1_alert, 0);
+
+/**
+ * How the connection to an SMTP server is encrypted.
+ *
+ * @generated from enum warren.v1.SmtpTls
+ */
+export enum SmtpTls {
+  /**
+   * SMTP_TLS_IMPLICIT on the ports 465 and 2465, and otherwise SMTP_TLS_STARTTLS if there is a user.
+   * Without a user, STARTTLS is used if the server offers it, and its certificate is not verified.
+   *
+   * @generated from enum value: SMTP_TLS_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * The server must offer STARTTLS, and have a valid certificate.
+   *
+   * @generated from enum value: SMTP_TLS_STARTTLS = 1;
+   */
+  STARTTLS = 1,
+
+  /**
+   * The connection begins with TLS, and the server must have a valid certificate.
+   *
+   * @generated from enum value: SMTP_TLS_IMPLICIT = 2;
+   */
+  IMPLICIT = 2,
+
+  /**
+   * No encryption. Not allowed with a user.
+   *
+   * @generated from enum value: SMTP_TLS_NONE = 3;
+   */
+  NONE = 3,
+}
+
+/**
+ * Describes the enum warren.v1.SmtpTls.
+ */
+export const SmtpTlsSchema: GenEnum<SmtpTls> = /*@__PURE__*/
+  enumDesc(file_warren_v1_alert, 1);
 
 /**
  * Lists the problems of the cluster, and manages the receivers of alerts about them. The receivers are
