@@ -132,7 +132,9 @@ type Event struct {
 	// The hostname of this node.
 	NodeName string `protobuf:"bytes,11,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
 	// For a task: the attempt at the time of the event, from 1. 0 before the first attempt.
-	Attempt       uint32 `protobuf:"varint,12,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Attempt uint32 `protobuf:"varint,12,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// Only in WatchEvents, and only if the request asks for details.
+	Details       *EventDetails `protobuf:"bytes,13,opt,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -251,6 +253,174 @@ func (x *Event) GetAttempt() uint32 {
 	return 0
 }
 
+func (x *Event) GetDetails() *EventDetails {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
+// The object of an event, as it was at the time of the event. It may have been removed since.
+type EventDetails struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the object was created.
+	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
+	// The labels of the service or network. For a task: those of its service.
+	Labels map[string]string `protobuf:"bytes,2,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// For a task: its slot, its image and the labels of its container.
+	Slot            uint32            `protobuf:"varint,3,opt,name=slot,proto3" json:"slot,omitempty"`
+	Image           string            `protobuf:"bytes,4,opt,name=image,proto3" json:"image,omitempty"`
+	ContainerLabels map[string]string `protobuf:"bytes,5,rep,name=container_labels,json=containerLabels,proto3" json:"container_labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// For a task: the attempts whose program has ended since the task's previous event, oldest first.
+	Ended         []*EndedAttempt `protobuf:"bytes,6,rep,name=ended,proto3" json:"ended,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EventDetails) Reset() {
+	*x = EventDetails{}
+	mi := &file_warren_v1_event_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EventDetails) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EventDetails) ProtoMessage() {}
+
+func (x *EventDetails) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_event_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EventDetails.ProtoReflect.Descriptor instead.
+func (*EventDetails) Descriptor() ([]byte, []int) {
+	return file_warren_v1_event_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *EventDetails) GetCreatedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CreatedAt
+	}
+	return nil
+}
+
+func (x *EventDetails) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *EventDetails) GetSlot() uint32 {
+	if x != nil {
+		return x.Slot
+	}
+	return 0
+}
+
+func (x *EventDetails) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *EventDetails) GetContainerLabels() map[string]string {
+	if x != nil {
+		return x.ContainerLabels
+	}
+	return nil
+}
+
+func (x *EventDetails) GetEnded() []*EndedAttempt {
+	if x != nil {
+		return x.Ended
+	}
+	return nil
+}
+
+// How the program of a task has ended.
+type EndedAttempt struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	At    *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
+	// The exit code. If a signal ended the program: 128 plus the number of the signal.
+	Code uint32 `protobuf:"varint,2,opt,name=code,proto3" json:"code,omitempty"`
+	// The kernel ended the program because it used more memory than its limit.
+	OomKilled bool `protobuf:"varint,3,opt,name=oom_killed,json=oomKilled,proto3" json:"oom_killed,omitempty"`
+	// When the program was started. Set only if it ran so briefly that there was no event `running`.
+	StartedAt     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndedAttempt) Reset() {
+	*x = EndedAttempt{}
+	mi := &file_warren_v1_event_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndedAttempt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndedAttempt) ProtoMessage() {}
+
+func (x *EndedAttempt) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_event_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndedAttempt.ProtoReflect.Descriptor instead.
+func (*EndedAttempt) Descriptor() ([]byte, []int) {
+	return file_warren_v1_event_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *EndedAttempt) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *EndedAttempt) GetCode() uint32 {
+	if x != nil {
+		return x.Code
+	}
+	return 0
+}
+
+func (x *EndedAttempt) GetOomKilled() bool {
+	if x != nil {
+		return x.OomKilled
+	}
+	return false
+}
+
+func (x *EndedAttempt) GetStartedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartedAt
+	}
+	return nil
+}
+
 type WatchEventsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Also send the earlier events since this time, as far as the manager still has them. Unset: only
@@ -275,14 +445,16 @@ type WatchEventsRequest struct {
 	// Only events that these users caused. Empty: all.
 	By []string `protobuf:"bytes,8,rep,name=by,proto3" json:"by,omitempty"`
 	// Only events with one of these actions. Empty: all.
-	Actions       []string `protobuf:"bytes,9,rep,name=actions,proto3" json:"actions,omitempty"`
+	Actions []string `protobuf:"bytes,9,rep,name=actions,proto3" json:"actions,omitempty"`
+	// Also send the details of each event.
+	Details       bool `protobuf:"varint,10,opt,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchEventsRequest) Reset() {
 	*x = WatchEventsRequest{}
-	mi := &file_warren_v1_event_proto_msgTypes[1]
+	mi := &file_warren_v1_event_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -294,7 +466,7 @@ func (x *WatchEventsRequest) String() string {
 func (*WatchEventsRequest) ProtoMessage() {}
 
 func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_event_proto_msgTypes[1]
+	mi := &file_warren_v1_event_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -307,7 +479,7 @@ func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsRequest.ProtoReflect.Descriptor instead.
 func (*WatchEventsRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_event_proto_rawDescGZIP(), []int{1}
+	return file_warren_v1_event_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *WatchEventsRequest) GetSince() *timestamppb.Timestamp {
@@ -373,6 +545,13 @@ func (x *WatchEventsRequest) GetActions() []string {
 	return nil
 }
 
+func (x *WatchEventsRequest) GetDetails() bool {
+	if x != nil {
+		return x.Details
+	}
+	return false
+}
+
 type WatchEventsResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Events []*Event               `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
@@ -385,7 +564,7 @@ type WatchEventsResponse struct {
 
 func (x *WatchEventsResponse) Reset() {
 	*x = WatchEventsResponse{}
-	mi := &file_warren_v1_event_proto_msgTypes[2]
+	mi := &file_warren_v1_event_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -397,7 +576,7 @@ func (x *WatchEventsResponse) String() string {
 func (*WatchEventsResponse) ProtoMessage() {}
 
 func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_event_proto_msgTypes[2]
+	mi := &file_warren_v1_event_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -410,7 +589,7 @@ func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsResponse.ProtoReflect.Descriptor instead.
 func (*WatchEventsResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_event_proto_rawDescGZIP(), []int{2}
+	return file_warren_v1_event_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *WatchEventsResponse) GetEvents() []*Event {
@@ -431,7 +610,7 @@ var File_warren_v1_event_proto protoreflect.FileDescriptor
 
 const file_warren_v1_event_proto_rawDesc = "" +
 	"\n" +
-	"\x15warren/v1/event.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\"\xec\x02\n" +
+	"\x15warren/v1/event.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\"\x9f\x03\n" +
 	"\x05Event\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12.\n" +
@@ -447,7 +626,29 @@ const file_warren_v1_event_proto_rawDesc = "" +
 	"\anode_id\x18\n" +
 	" \x01(\tR\x06nodeId\x12\x1b\n" +
 	"\tnode_name\x18\v \x01(\tR\bnodeName\x12\x18\n" +
-	"\aattempt\x18\f \x01(\rR\aattempt\"\x97\x03\n" +
+	"\aattempt\x18\f \x01(\rR\aattempt\x121\n" +
+	"\adetails\x18\r \x01(\v2\x17.warren.v1.EventDetailsR\adetails\"\xb7\x03\n" +
+	"\fEventDetails\x129\n" +
+	"\n" +
+	"created_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12;\n" +
+	"\x06labels\x18\x02 \x03(\v2#.warren.v1.EventDetails.LabelsEntryR\x06labels\x12\x12\n" +
+	"\x04slot\x18\x03 \x01(\rR\x04slot\x12\x14\n" +
+	"\x05image\x18\x04 \x01(\tR\x05image\x12W\n" +
+	"\x10container_labels\x18\x05 \x03(\v2,.warren.v1.EventDetails.ContainerLabelsEntryR\x0fcontainerLabels\x12-\n" +
+	"\x05ended\x18\x06 \x03(\v2\x17.warren.v1.EndedAttemptR\x05ended\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aB\n" +
+	"\x14ContainerLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa8\x01\n" +
+	"\fEndedAttempt\x12*\n" +
+	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x12\n" +
+	"\x04code\x18\x02 \x01(\rR\x04code\x12\x1d\n" +
+	"\n" +
+	"oom_killed\x18\x03 \x01(\bR\toomKilled\x129\n" +
+	"\n" +
+	"started_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\"\xb1\x03\n" +
 	"\x12WatchEventsRequest\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
 	"\aobjects\x18\x02 \x03(\x0e2\x16.warren.v1.EventObjectR\aobjects\x12\x1b\n" +
@@ -458,7 +659,9 @@ const file_warren_v1_event_proto_rawDesc = "" +
 	"\x05tasks\x18\a \x03(\tB\x11\xbaH\x0e\x92\x01\v\x10d\"\ar\x05\x10\x01\x18\x80\x02R\x05tasks\x12!\n" +
 	"\x02by\x18\b \x03(\tB\x11\xbaH\x0e\x92\x01\v\x10d\"\ar\x05\x10\x01\x18\x80\x02R\x02by\x12*\n" +
 	"\aactions\x18\t \x03(\tB\x10\xbaH\r\x92\x01\n" +
-	"\x10d\"\x06r\x04\x10\x01\x18@R\aactions\"\x86\x01\n" +
+	"\x10d\"\x06r\x04\x10\x01\x18@R\aactions\x12\x18\n" +
+	"\adetails\x18\n" +
+	" \x01(\bR\adetails\"\x86\x01\n" +
 	"\x13WatchEventsResponse\x12(\n" +
 	"\x06events\x18\x01 \x03(\v2\x10.warren.v1.EventR\x06events\x12E\n" +
 	"\x10remembered_since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x0frememberedSince*\xee\x02\n" +
@@ -495,29 +698,40 @@ func file_warren_v1_event_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_event_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_warren_v1_event_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_warren_v1_event_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_warren_v1_event_proto_goTypes = []any{
 	(EventObject)(0),              // 0: warren.v1.EventObject
 	(*Event)(nil),                 // 1: warren.v1.Event
-	(*WatchEventsRequest)(nil),    // 2: warren.v1.WatchEventsRequest
-	(*WatchEventsResponse)(nil),   // 3: warren.v1.WatchEventsResponse
-	(*timestamppb.Timestamp)(nil), // 4: google.protobuf.Timestamp
+	(*EventDetails)(nil),          // 2: warren.v1.EventDetails
+	(*EndedAttempt)(nil),          // 3: warren.v1.EndedAttempt
+	(*WatchEventsRequest)(nil),    // 4: warren.v1.WatchEventsRequest
+	(*WatchEventsResponse)(nil),   // 5: warren.v1.WatchEventsResponse
+	nil,                           // 6: warren.v1.EventDetails.LabelsEntry
+	nil,                           // 7: warren.v1.EventDetails.ContainerLabelsEntry
+	(*timestamppb.Timestamp)(nil), // 8: google.protobuf.Timestamp
 }
 var file_warren_v1_event_proto_depIdxs = []int32{
-	4, // 0: warren.v1.Event.time:type_name -> google.protobuf.Timestamp
-	0, // 1: warren.v1.Event.object:type_name -> warren.v1.EventObject
-	4, // 2: warren.v1.WatchEventsRequest.since:type_name -> google.protobuf.Timestamp
-	0, // 3: warren.v1.WatchEventsRequest.objects:type_name -> warren.v1.EventObject
-	4, // 4: warren.v1.WatchEventsRequest.until:type_name -> google.protobuf.Timestamp
-	1, // 5: warren.v1.WatchEventsResponse.events:type_name -> warren.v1.Event
-	4, // 6: warren.v1.WatchEventsResponse.remembered_since:type_name -> google.protobuf.Timestamp
-	2, // 7: warren.v1.EventService.WatchEvents:input_type -> warren.v1.WatchEventsRequest
-	3, // 8: warren.v1.EventService.WatchEvents:output_type -> warren.v1.WatchEventsResponse
-	8, // [8:9] is the sub-list for method output_type
-	7, // [7:8] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	8,  // 0: warren.v1.Event.time:type_name -> google.protobuf.Timestamp
+	0,  // 1: warren.v1.Event.object:type_name -> warren.v1.EventObject
+	2,  // 2: warren.v1.Event.details:type_name -> warren.v1.EventDetails
+	8,  // 3: warren.v1.EventDetails.created_at:type_name -> google.protobuf.Timestamp
+	6,  // 4: warren.v1.EventDetails.labels:type_name -> warren.v1.EventDetails.LabelsEntry
+	7,  // 5: warren.v1.EventDetails.container_labels:type_name -> warren.v1.EventDetails.ContainerLabelsEntry
+	3,  // 6: warren.v1.EventDetails.ended:type_name -> warren.v1.EndedAttempt
+	8,  // 7: warren.v1.EndedAttempt.at:type_name -> google.protobuf.Timestamp
+	8,  // 8: warren.v1.EndedAttempt.started_at:type_name -> google.protobuf.Timestamp
+	8,  // 9: warren.v1.WatchEventsRequest.since:type_name -> google.protobuf.Timestamp
+	0,  // 10: warren.v1.WatchEventsRequest.objects:type_name -> warren.v1.EventObject
+	8,  // 11: warren.v1.WatchEventsRequest.until:type_name -> google.protobuf.Timestamp
+	1,  // 12: warren.v1.WatchEventsResponse.events:type_name -> warren.v1.Event
+	8,  // 13: warren.v1.WatchEventsResponse.remembered_since:type_name -> google.protobuf.Timestamp
+	4,  // 14: warren.v1.EventService.WatchEvents:input_type -> warren.v1.WatchEventsRequest
+	5,  // 15: warren.v1.EventService.WatchEvents:output_type -> warren.v1.WatchEventsResponse
+	15, // [15:16] is the sub-list for method output_type
+	14, // [14:15] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_event_proto_init() }
@@ -532,7 +746,7 @@ func file_warren_v1_event_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_event_proto_rawDesc), len(file_warren_v1_event_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   3,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1895,10 +1895,11 @@ const file_warren_v1_image_proto_rawDesc = "" +
 	"other_tags\x18\t \x03(\tR\totherTags\x12/\n" +
 	"\askipped\x18\n" +
 	" \x03(\v2\x15.warren.v1.NewerImageR\askipped\x125\n" +
-	"\bobstacle\x18\v \x01(\v2\x19.warren.v1.UpdateObstacleR\bobstacle2\x98\a\n" +
-	"\fImageService\x12Y\n" +
-	"\fResolveImage\x12\x1e.warren.v1.ResolveImageRequest\x1a\x1f.warren.v1.ResolveImageResponse\"\bʥ\x19\x04\n" +
-	"\x02\x02\x03\x12g\n" +
+	"\bobstacle\x18\v \x01(\v2\x19.warren.v1.UpdateObstacleR\bobstacle2\x9a\a\n" +
+	"\fImageService\x12[\n" +
+	"\fResolveImage\x12\x1e.warren.v1.ResolveImageRequest\x1a\x1f.warren.v1.ResolveImageResponse\"\n" +
+	"ʥ\x19\x06\n" +
+	"\x04\x02\x03\a\b\x12g\n" +
 	"\x0fListNewerImages\x12!.warren.v1.ListNewerImagesRequest\x1a\".warren.v1.ListNewerImagesResponse\"\rʥ\x19\x06\n" +
 	"\x04\x01\x02\x03\a\x90\x02\x01\x12Y\n" +
 	"\n" +

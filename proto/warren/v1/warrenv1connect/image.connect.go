@@ -128,7 +128,8 @@ type ImageServiceClient interface {
 	// Returns the current digest of an image. The leader asks the registry, with the cluster's login for
 	// it, and with the mirrors and certificates that its machine has for containerd and Docker. Fails
 	// with not_found if the registry has no such image, or refuses access to it, and with unavailable if
-	// it does not answer.
+	// it does not answer. Users of a stack can look up only pushed images, images of Docker Hub, and
+	// images of registries that the cluster has a login for.
 	ResolveImage(context.Context, *v1.ResolveImageRequest) (*v1.ResolveImageResponse, error)
 	// Returns for services whether there is a newer image. The leader asks the registries for what
 	// it has not asked for recently, for at most 20 seconds.
@@ -220,7 +221,8 @@ type ImageServiceHandler interface {
 	// Returns the current digest of an image. The leader asks the registry, with the cluster's login for
 	// it, and with the mirrors and certificates that its machine has for containerd and Docker. Fails
 	// with not_found if the registry has no such image, or refuses access to it, and with unavailable if
-	// it does not answer.
+	// it does not answer. Users of a stack can look up only pushed images, images of Docker Hub, and
+	// images of registries that the cluster has a login for.
 	ResolveImage(context.Context, *v1.ResolveImageRequest) (*v1.ResolveImageResponse, error)
 	// Returns for services whether there is a newer image. The leader asks the registries for what
 	// it has not asked for recently, for at most 20 seconds.

@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/event.proto.
  */
 export const file_warren_v1_event: GenFile = /*@__PURE__*/
-  fileDesc("ChV3YXJyZW4vdjEvZXZlbnQucHJvdG8SCXdhcnJlbi52MSKGAgoFRXZlbnQSDQoFaW5kZXgYASABKAQSKAoEdGltZRgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASJgoGb2JqZWN0GAMgASgOMhYud2FycmVuLnYxLkV2ZW50T2JqZWN0EhEKCW9iamVjdF9pZBgEIAEoCRITCgtvYmplY3RfbmFtZRgFIAEoCRIOCgZhY3Rpb24YBiABKAkSDwoHbWVzc2FnZRgHIAEoCRIKCgJieRgIIAEoCRISCgpzZXJ2aWNlX2lkGAkgASgJEg8KB25vZGVfaWQYCiABKAkSEQoJbm9kZV9uYW1lGAsgASgJEg8KB2F0dGVtcHQYDCABKA0i8wEKEldhdGNoRXZlbnRzUmVxdWVzdBIpCgVzaW5jZRgBIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASJwoHb2JqZWN0cxgCIAMoDjIWLndhcnJlbi52MS5FdmVudE9iamVjdBIRCglub19mb2xsb3cYAyABKAgSKQoFdW50aWwYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhAKCHNlcnZpY2VzGAUgAygJEg0KBW5vZGVzGAYgAygJEg0KBXRhc2tzGAcgAygJEgoKAmJ5GAggAygJEg8KB2FjdGlvbnMYCSADKAkibQoTV2F0Y2hFdmVudHNSZXNwb25zZRIgCgZldmVudHMYASADKAsyEC53YXJyZW4udjEuRXZlbnQSNAoQcmVtZW1iZXJlZF9zaW5jZRgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAq7gIKC0V2ZW50T2JqZWN0EhwKGEVWRU5UX09CSkVDVF9VTlNQRUNJRklFRBAAEhgKFEVWRU5UX09CSkVDVF9DTFVTVEVSEAESFQoRRVZFTlRfT0JKRUNUX05PREUQAhIYChRFVkVOVF9PQkpFQ1RfU0VSVklDRRADEhUKEUVWRU5UX09CSkVDVF9UQVNLEAQSGAoURVZFTlRfT0JKRUNUX05FVFdPUksQBRIYChRFVkVOVF9PQkpFQ1RfTUFOQUdFUhAGEhUKEUVWRU5UX09CSkVDVF9VU0VSEAcSFwoTRVZFTlRfT0JKRUNUX1NFQ1JFVBAIEhcKE0VWRU5UX09CSkVDVF9DT05GSUcQCRIXChNFVkVOVF9PQkpFQ1RfVk9MVU1FEAoSFgoSRVZFTlRfT0JKRUNUX1NUQUNLEAsSGQoVRVZFTlRfT0JKRUNUX1NDSEVEVUxFEAwSFgoSRVZFTlRfT0JKRUNUX0lNQUdFEA0yaQoMRXZlbnRTZXJ2aWNlElkKC1dhdGNoRXZlbnRzEh0ud2FycmVuLnYxLldhdGNoRXZlbnRzUmVxdWVzdBoeLndhcnJlbi52MS5XYXRjaEV2ZW50c1Jlc3BvbnNlIgnKpRkFCgMBAgMwAUIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_timestamp, file_warren_v1_access]);
+  fileDesc("ChV3YXJyZW4vdjEvZXZlbnQucHJvdG8SCXdhcnJlbi52MSKwAgoFRXZlbnQSDQoFaW5kZXgYASABKAQSKAoEdGltZRgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASJgoGb2JqZWN0GAMgASgOMhYud2FycmVuLnYxLkV2ZW50T2JqZWN0EhEKCW9iamVjdF9pZBgEIAEoCRITCgtvYmplY3RfbmFtZRgFIAEoCRIOCgZhY3Rpb24YBiABKAkSDwoHbWVzc2FnZRgHIAEoCRIKCgJieRgIIAEoCRISCgpzZXJ2aWNlX2lkGAkgASgJEg8KB25vZGVfaWQYCiABKAkSEQoJbm9kZV9uYW1lGAsgASgJEg8KB2F0dGVtcHQYDCABKA0SKAoHZGV0YWlscxgNIAEoCzIXLndhcnJlbi52MS5FdmVudERldGFpbHMi5wIKDEV2ZW50RGV0YWlscxIuCgpjcmVhdGVkX2F0GAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIzCgZsYWJlbHMYAiADKAsyIy53YXJyZW4udjEuRXZlbnREZXRhaWxzLkxhYmVsc0VudHJ5EgwKBHNsb3QYAyABKA0SDQoFaW1hZ2UYBCABKAkSRgoQY29udGFpbmVyX2xhYmVscxgFIAMoCzIsLndhcnJlbi52MS5FdmVudERldGFpbHMuQ29udGFpbmVyTGFiZWxzRW50cnkSJgoFZW5kZWQYBiADKAsyFy53YXJyZW4udjEuRW5kZWRBdHRlbXB0Gi0KC0xhYmVsc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoCToCOAEaNgoUQ29udGFpbmVyTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASKIAQoMRW5kZWRBdHRlbXB0EiYKAmF0GAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIMCgRjb2RlGAIgASgNEhIKCm9vbV9raWxsZWQYAyABKAgSLgoKc3RhcnRlZF9hdBgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXAihAIKEldhdGNoRXZlbnRzUmVxdWVzdBIpCgVzaW5jZRgBIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASJwoHb2JqZWN0cxgCIAMoDjIWLndhcnJlbi52MS5FdmVudE9iamVjdBIRCglub19mb2xsb3cYAyABKAgSKQoFdW50aWwYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhAKCHNlcnZpY2VzGAUgAygJEg0KBW5vZGVzGAYgAygJEg0KBXRhc2tzGAcgAygJEgoKAmJ5GAggAygJEg8KB2FjdGlvbnMYCSADKAkSDwoHZGV0YWlscxgKIAEoCCJtChNXYXRjaEV2ZW50c1Jlc3BvbnNlEiAKBmV2ZW50cxgBIAMoCzIQLndhcnJlbi52MS5FdmVudBI0ChByZW1lbWJlcmVkX3NpbmNlGAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCruAgoLRXZlbnRPYmplY3QSHAoYRVZFTlRfT0JKRUNUX1VOU1BFQ0lGSUVEEAASGAoURVZFTlRfT0JKRUNUX0NMVVNURVIQARIVChFFVkVOVF9PQkpFQ1RfTk9ERRACEhgKFEVWRU5UX09CSkVDVF9TRVJWSUNFEAMSFQoRRVZFTlRfT0JKRUNUX1RBU0sQBBIYChRFVkVOVF9PQkpFQ1RfTkVUV09SSxAFEhgKFEVWRU5UX09CSkVDVF9NQU5BR0VSEAYSFQoRRVZFTlRfT0JKRUNUX1VTRVIQBxIXChNFVkVOVF9PQkpFQ1RfU0VDUkVUEAgSFwoTRVZFTlRfT0JKRUNUX0NPTkZJRxAJEhcKE0VWRU5UX09CSkVDVF9WT0xVTUUQChIWChJFVkVOVF9PQkpFQ1RfU1RBQ0sQCxIZChVFVkVOVF9PQkpFQ1RfU0NIRURVTEUQDBIWChJFVkVOVF9PQkpFQ1RfSU1BR0UQDTJpCgxFdmVudFNlcnZpY2USWQoLV2F0Y2hFdmVudHMSHS53YXJyZW4udjEuV2F0Y2hFdmVudHNSZXF1ZXN0Gh4ud2FycmVuLnYxLldhdGNoRXZlbnRzUmVzcG9uc2UiCcqlGQUKAwECAzABQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_timestamp, file_warren_v1_access]);
 
 /**
  * One thing that happened in the cluster.
@@ -101,6 +101,13 @@ export type Event = Message<"warren.v1.Event"> & {
    * @generated from field: uint32 attempt = 12;
    */
   attempt: number;
+
+  /**
+   * Only in WatchEvents, and only if the request asks for details.
+   *
+   * @generated from field: warren.v1.EventDetails details = 13;
+   */
+  details?: EventDetails | undefined;
 };
 
 /**
@@ -109,6 +116,98 @@ export type Event = Message<"warren.v1.Event"> & {
  */
 export const EventSchema: GenMessage<Event> = /*@__PURE__*/
   messageDesc(file_warren_v1_event, 0);
+
+/**
+ * The object of an event, as it was at the time of the event. It may have been removed since.
+ *
+ * @generated from message warren.v1.EventDetails
+ */
+export type EventDetails = Message<"warren.v1.EventDetails"> & {
+  /**
+   * When the object was created.
+   *
+   * @generated from field: google.protobuf.Timestamp created_at = 1;
+   */
+  createdAt?: Timestamp | undefined;
+
+  /**
+   * The labels of the service or network. For a task: those of its service.
+   *
+   * @generated from field: map<string, string> labels = 2;
+   */
+  labels: { [key: string]: string };
+
+  /**
+   * For a task: its slot, its image and the labels of its container.
+   *
+   * @generated from field: uint32 slot = 3;
+   */
+  slot: number;
+
+  /**
+   * @generated from field: string image = 4;
+   */
+  image: string;
+
+  /**
+   * @generated from field: map<string, string> container_labels = 5;
+   */
+  containerLabels: { [key: string]: string };
+
+  /**
+   * For a task: the attempts whose program has ended since the task's previous event, oldest first.
+   *
+   * @generated from field: repeated warren.v1.EndedAttempt ended = 6;
+   */
+  ended: EndedAttempt[];
+};
+
+/**
+ * Describes the message warren.v1.EventDetails.
+ * Use `create(EventDetailsSchema)` to create a new message.
+ */
+export const EventDetailsSchema: GenMessage<EventDetails> = /*@__PURE__*/
+  messageDesc(file_warren_v1_event, 1);
+
+/**
+ * How the program of a task has ended.
+ *
+ * @generated from message warren.v1.EndedAttempt
+ */
+export type EndedAttempt = Message<"warren.v1.EndedAttempt"> & {
+  /**
+   * @generated from field: google.protobuf.Timestamp at = 1;
+   */
+  at?: Timestamp | undefined;
+
+  /**
+   * The exit code. If a signal ended the program: 128 plus the number of the signal.
+   *
+   * @generated from field: uint32 code = 2;
+   */
+  code: number;
+
+  /**
+   * The kernel ended the program because it used more memory than its limit.
+   *
+   * @generated from field: bool oom_killed = 3;
+   */
+  oomKilled: boolean;
+
+  /**
+   * When the program was started. Set only if it ran so briefly that there was no event `running`.
+   *
+   * @generated from field: google.protobuf.Timestamp started_at = 4;
+   */
+  startedAt?: Timestamp | undefined;
+};
+
+/**
+ * Describes the message warren.v1.EndedAttempt.
+ * Use `create(EndedAttemptSchema)` to create a new message.
+ */
+export const EndedAttemptSchema: GenMessage<EndedAttempt> = /*@__PURE__*/
+  messageDesc(file_warren_v1_event, 2);
 
 /**
  * @generated from message warren.v1.WatchEventsRequest
@@ -181,6 +280,13 @@ export type WatchEventsRequest = Message<"warren.v1.WatchEventsRequest"> & {
    * @generated from field: repeated string actions = 9;
    */
   actions: string[];
+
+  /**
+   * Also send the details of each event.
+   *
+   * @generated from field: bool details = 10;
+   */
+  details: boolean;
 };
 
 /**
@@ -188,7 +294,7 @@ export type WatchEventsRequest = Message<"warren.v1.WatchEventsRequest"> & {
  * Use `create(WatchEventsRequestSchema)` to create a new message.
  */
 export const WatchEventsRequestSchema: GenMessage<WatchEventsRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_event, 1);
+  messageDesc(file_warren_v1_event, 3);
 
 /**
  * @generated from message warren.v1.WatchEventsResponse
@@ -213,7 +319,7 @@ export type WatchEventsResponse = Message<"warren.v1.WatchEventsResponse"> & {
  * Use `create(WatchEventsResponseSchema)` to create a new message.
  */
 export const WatchEventsResponseSchema: GenMessage<WatchEventsResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_event, 2);
+  messageDesc(file_warren_v1_event, 4);
 
 /**
  * A kind of object.
