@@ -48,7 +48,6 @@ type connections struct {
 
 	mu       sync.Mutex
 	open     map[*connection]struct{}
-	dialed   map[raft.ServerAddress]int
 	heard    map[string]string // addresses by manager: see Transport.Heard
 	reached  map[string]string // addresses by manager: see Transport.ReachedAt
 	warned   time.Time
@@ -61,7 +60,8 @@ var _ raft.StreamLayer = (*connections)(nil)
 func newConnections(o Options) *connections {
 	return &connections{
 		options: o, incoming: make(chan *connection, acceptBacklog), closed: make(chan struct{}),
-		open: map[*connection]struct{}{}, dialed: map[raft.ServerAddress]int{}, heard: map[string]string{}, reached: map[string]string{}, excluded: o.Excluded,
+		open: map[*connection]struct{}{}, heard: map[string]string{}, reached: map[string]string{},
+		excluded: o.Excluded,
 	}
 }
 
@@ -243,7 +243,6 @@ func (s *connections) Dial(to raft.ServerAddress, timeout time.Duration) (net.Co
 		return nil, err
 	}
 	s.mu.Lock()
-	s.dialed[to]++
 	heard := s.heard[id]
 	s.mu.Unlock()
 	conn, chain, err := s.dial(timeout, id, addr)
@@ -263,12 +262,6 @@ func (s *connections) Dial(to raft.ServerAddress, timeout time.Duration) (net.Co
 		return nil, errors.Join(err, conn.Close())
 	}
 	return c, nil
-}
-
-func (s *connections) dials(to raft.ServerAddress) int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.dialed[to]
 }
 
 func (s *connections) dial(timeout time.Duration, id, addr string) (net.Conn, []*x509.Certificate, error) {

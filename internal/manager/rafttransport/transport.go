@@ -167,25 +167,25 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddr
 // AppendEntries implements raft.Transport.
 func (t *Transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	to := target(id, addr)
-	return t.heed(id, t.retry(to, func() error { return t.NetworkTransport.AppendEntries(id, to, args, resp) }))
+	return t.heed(id, retry(func() error { return t.NetworkTransport.AppendEntries(id, to, args, resp) }))
 }
 
 // RequestVote implements raft.Transport.
 func (t *Transport) RequestVote(id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	to := target(id, addr)
-	return t.heed(id, t.retry(to, func() error { return t.NetworkTransport.RequestVote(id, to, args, resp) }))
+	return t.heed(id, retry(func() error { return t.NetworkTransport.RequestVote(id, to, args, resp) }))
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (t *Transport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	to := target(id, addr)
-	return t.heed(id, t.retry(to, func() error { return t.NetworkTransport.RequestPreVote(id, to, args, resp) }))
+	return t.heed(id, retry(func() error { return t.NetworkTransport.RequestPreVote(id, to, args, resp) }))
 }
 
 // TimeoutNow implements raft.Transport.
 func (t *Transport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	to := target(id, addr)
-	return t.retry(to, func() error { return t.NetworkTransport.TimeoutNow(id, to, args, resp) })
+	return retry(func() error { return t.NetworkTransport.TimeoutNow(id, to, args, resp) })
 }
 
 // InstallSnapshot implements raft.Transport.
@@ -197,10 +197,9 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, a
 // used. This happens to all pooled connections when the other manager restarts. Otherwise, raft
 // would treat each closed connection as a lost manager, and an election could fail each time. The
 // other side may receive a message twice.
-func (t *Transport) retry(to raft.ServerAddress, call func() error) error {
+func retry(call func() error) error {
 	for range pooled {
-		dialed := t.connections.dials(to)
-		if err := call(); !closedByPeer(err) || t.connections.dials(to) != dialed {
+		if err := call(); !closedByPeer(err) {
 			return err
 		}
 	}

@@ -430,21 +430,21 @@ func TestRaftTransportReconnectsToRestartedManager(t *testing.T) {
 	a := newAuthority(t, "c1")
 	m1, m2 := start(t, "m1", a.manager("m1")), start(t, "m2", a.manager("m2"))
 	m2.answer(t)
-	var all sync.WaitGroup
-	for range 8 { // this opens more than one connection
-		all.Go(func() {
-			if err := m1.say("m2", m2.addr); err != nil {
-				t.Error(err)
-			}
-		})
-	}
-	all.Wait()
-	m2.removed.Store("m1", time.Now())
-	m2.Recheck() // this closes the connections that m1 keeps open
-	m2.removed.Delete("m1")
-	var vote raft.RequestVoteResponse
-	if err := m1.RequestVote("m2", raft.ServerAddress(m2.addr), &raft.RequestVoteRequest{}, &vote); err != nil || !vote.Granted {
-		t.Errorf("the vote is %v, %v", &vote, err)
+	for range 20 {
+		var all sync.WaitGroup
+		for range 8 { // a candidate sends requests for votes and for pre-votes at the same time
+			all.Go(func() {
+				var vote raft.RequestVoteResponse
+				err := m1.RequestVote("m2", raft.ServerAddress(m2.addr), &raft.RequestVoteRequest{}, &vote)
+				if err != nil || !vote.Granted {
+					t.Errorf("the vote is %v, %v", &vote, err)
+				}
+			})
+		}
+		all.Wait()
+		m2.removed.Store("m1", time.Now())
+		m2.Recheck() // this closes the connections that m1 keeps open
+		m2.removed.Delete("m1")
 	}
 }
 
