@@ -1393,7 +1393,9 @@ type NodeSoftware struct {
 	// Why the machine needs a restart, as text. Empty if it needs none.
 	RestartReason string `protobuf:"bytes,3,opt,name=restart_reason,json=restartReason,proto3" json:"restart_reason,omitempty"`
 	// Changes with each start of the machine.
-	BootId        string `protobuf:"bytes,4,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	BootId string `protobuf:"bytes,4,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	// ID and VERSION_ID of os-release(5), such as "debian 12". Empty for agents older than 0.4.0.
+	System        string `protobuf:"bytes,5,opt,name=system,proto3" json:"system,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1452,6 +1454,13 @@ func (x *NodeSoftware) GetRestartReason() string {
 func (x *NodeSoftware) GetBootId() string {
 	if x != nil {
 		return x.BootId
+	}
+	return ""
+}
+
+func (x *NodeSoftware) GetSystem() string {
+	if x != nil {
+		return x.System
 	}
 	return ""
 }
@@ -1699,12 +1708,13 @@ const file_warren_v1_system_proto_rawDesc = "" +
 	"unlock_key\x18\x06 \x01(\tB\v\xbaH\x05r\x03\x18\x80\x02\x80\x01\x01R\tunlockKey\"f\n" +
 	"\x13UpgradeNodeResponse\x12\x1a\n" +
 	"\bprogress\x18\x01 \x01(\tR\bprogress\x123\n" +
-	"\bsoftware\x18\x02 \x01(\v2\x17.warren.v1.NodeSoftwareR\bsoftware\"\xa6\x01\n" +
+	"\bsoftware\x18\x02 \x01(\v2\x17.warren.v1.NodeSoftwareR\bsoftware\"\xbe\x01\n" +
 	"\fNodeSoftware\x12<\n" +
 	"\bpackages\x18\x01 \x03(\v2\x16.warren.v1.NodePackageB\b\xbaH\x05\x92\x01\x02\x10\x04R\bpackages\x12\x18\n" +
 	"\aupdates\x18\x02 \x01(\rR\aupdates\x12%\n" +
 	"\x0erestart_reason\x18\x03 \x01(\tR\rrestartReason\x12\x17\n" +
-	"\aboot_id\x18\x04 \x01(\tR\x06bootId\"}\n" +
+	"\aboot_id\x18\x04 \x01(\tR\x06bootId\x12\x16\n" +
+	"\x06system\x18\x05 \x01(\tR\x06system\"}\n" +
 	"\vNodePackage\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12@\n" +
