@@ -205,8 +205,7 @@ func (h *Handler) order(ctx context.Context, ref string, give func(*warrenv1.Ser
 			return err
 		}
 		ordered = service
-		if orders.GetPaused() == service.GetOrders().GetPaused() && orders.GetResumes() == service.GetOrders().GetResumes() &&
-			orders.GetPromotes() == service.GetOrders().GetPromotes() && proto.Equal(orders.GetOverrides(), service.GetOrders().GetOverrides()) {
+		if proto.Equal(orders, cmp.Or(service.GetOrders(), &warrenv1.RolloutOrders{})) {
 			return nil
 		}
 		orders.By = caller.From(ctx).Name
