@@ -127,7 +127,7 @@ const (
 	// `node` has details.
 	ReasonCode_REASON_CODE_RUNTIME_DOWN ReasonCode = 43
 	// The rollout does not stop a task, because a fault of its node would keep the new task from starting.
-	// The field `rollout` has details.
+	// The text names the task and the fault.
 	ReasonCode_REASON_CODE_ROLLOUT_NODE_FAULT ReasonCode = 44
 )
 

@@ -2038,8 +2038,8 @@ type MoveVolumeResponse struct {
 	// What the new node does to prepare the tasks, such as pulling an image. Only in MOVE_PHASE_COPYING,
 	// before the first file is copied.
 	Preparing string `protobuf:"bytes,6,opt,name=preparing,proto3" json:"preparing,omitempty"`
-	// The ids of the services whose tasks use the volume. Set in the last message.
-	ServiceIds    []string `protobuf:"bytes,7,rep,name=service_ids,json=serviceIds,proto3" json:"service_ids,omitempty"`
+	// The names of the tasks that use the volume, such as db.1. Set in the last message.
+	Tasks         []string `protobuf:"bytes,7,rep,name=tasks,proto3" json:"tasks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2116,9 +2116,9 @@ func (x *MoveVolumeResponse) GetPreparing() string {
 	return ""
 }
 
-func (x *MoveVolumeResponse) GetServiceIds() []string {
+func (x *MoveVolumeResponse) GetTasks() []string {
 	if x != nil {
-		return x.ServiceIds
+		return x.Tasks
 	}
 	return nil
 }
@@ -2279,7 +2279,7 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\xbaH\ar\x05\x10\x01\x18\xff\x01R\x04name\x12\x1a\n" +
 	"\x02to\x18\x02 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\x02to\x12\x1c\n" +
-	"\x04from\x18\x03 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04from\"\xb5\x02\n" +
+	"\x04from\x18\x03 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04from\"\xaa\x02\n" +
 	"\x12MoveVolumeResponse\x12*\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x14.warren.v1.MovePhaseR\x05phase\x12!\n" +
 	"\fcopied_bytes\x18\x02 \x01(\x03R\vcopiedBytes\x12\x1f\n" +
@@ -2288,9 +2288,8 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\bdowntime\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\x129\n" +
 	"\n" +
 	"stopped_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tstoppedAt\x12\x1c\n" +
-	"\tpreparing\x18\x06 \x01(\tR\tpreparing\x12\x1f\n" +
-	"\vservice_ids\x18\a \x03(\tR\n" +
-	"serviceIds*\x89\x01\n" +
+	"\tpreparing\x18\x06 \x01(\tR\tpreparing\x12\x14\n" +
+	"\x05tasks\x18\a \x03(\tR\x05tasks*\x89\x01\n" +
 	"\x0fVolumeOperation\x12 \n" +
 	"\x1cVOLUME_OPERATION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17VOLUME_OPERATION_BACKUP\x10\x01\x12\x1c\n" +

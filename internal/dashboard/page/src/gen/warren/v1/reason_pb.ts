@@ -1063,7 +1063,7 @@ export enum ReasonCode {
 
   /**
    * The rollout does not stop a task, because a fault of its node would keep the new task from starting.
-   * The field `rollout` has details.
+   * The text names the task and the fault.
    *
    * @generated from enum value: REASON_CODE_ROLLOUT_NODE_FAULT = 44;
    */
