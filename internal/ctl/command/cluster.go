@@ -311,12 +311,12 @@ func (c *ClusterUpdate) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	from, err := openSupply(ctx, machines.Source{Packages: c.Packages, PackagesKey: c.PackagesKey}, version.Version)
+	from, err := machines.OpenSupply(ctx, machines.Source{Packages: c.Packages, PackagesKey: c.PackagesKey}, version.Version)
 	if err != nil {
 		return err
 	}
-	defer from.close()
-	if folder := from.source.GetFolder(); folder != nil {
+	defer from.Close()
+	if folder := from.Source.GetFolder(); folder != nil {
 		if err := machines.CheckFolder(folder); err != nil {
 			return failure.Usagef("--packages %s: %w", c.Packages, err)
 		}
@@ -333,7 +333,7 @@ func (c *ClusterUpdate) Run(ctx context.Context, s *Session) error {
 			spec = proto.CloneOf(was.GetSpec())
 		}
 		c.apply(spec)
-		from.apply(spec, nil)
+		from.Apply(spec, nil)
 		if err := c.applyDashboard(spec); err != nil {
 			return err
 		}

@@ -2,19 +2,10 @@ package command
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net/netip"
-	"slices"
-	"strings"
+	"time"
 
-	"connectrpc.com/connect/v2"
-	"golang.org/x/sync/errgroup"
-
-	"github.com/cuemby/warren/internal/ctl/failure"
 	"github.com/cuemby/warren/internal/ctl/machines"
-	"github.com/cuemby/warren/internal/ctl/progress"
-	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // Machine contains the commands that add and remove machines over SSH.
@@ -29,151 +20,68 @@ type overSSH struct {
 	Machines []string `arg:"" name:"machine" help:"Machines as for ssh: root@10.0.0.1, or a name from ~/.ssh/config. Other users than root need sudo without a password."`
 }
 
-// remote contains the machines of a command, and shows what happens on them.
-type remote struct {
-	*machines.Group
-	plan  *machines.Plan // not nil in a dry run
-	board *progress.Board
+// MachineAdd is the command `machine add`.
+type MachineAdd struct {
+	overSSH
+	machines.Source
+	Manager bool `help:"Also make the machines managers."`
+	Ingress bool `help:"Also install warren-ingress, which receives web requests."`
 }
 
-// connect opens the connections, and reads the facts about the machines. Without names of machines,
-// it uses this machine.
-func (c *overSSH) connect(ctx context.Context, s *Session) (*remote, error) {
-	if slices.Contains(c.Machines, "") {
-		return nil, failure.Usagef("the name of a machine is empty")
-	}
-	targets := c.Machines
-	if len(targets) == 0 {
-		targets = []string{""} // this machine
-	} else {
-		s.Err.Redraw("connecting to " + strings.Join(targets, ", ") + " … ") // ssh may ask for a password here
-	}
-	group, err := machines.Connect(ctx, targets)
-	s.Err.Redraw("")
-	if err != nil {
-		return nil, err
-	}
-	r := &remote{Group: group}
-	if c.DryRun {
-		r.plan = &machines.Plan{}
-	}
-	if err := each(group.Machines, func(m *machines.Machine) error { return m.Check(ctx) }); err != nil {
-		return nil, errors.Join(err, group.Close())
-	}
-	for _, m := range group.Machines {
-		m.Plan = r.plan
-		m.Report = func(step string) { r.board.Step(m.Name(), step) }
-	}
-	return r, nil
+// Help returns the text below the usage line.
+func (MachineAdd) Help() string {
+	return "A machine that belongs to the cluster gets only what it lacks. If something fails, run the command again: it continues.\n\n" +
+		"Examples:\n\n    warrenctl machine add root@m4\n    warrenctl machine add --ingress root@m1 root@m2"
 }
 
-// requireAdmin returns an error unless the user is an admin. Managers check the role at each call, but a
-// command changes machines over SSH before its first call that needs this role.
-func (s *Session) requireAdmin(ctx context.Context, action string) error {
-	_, err := s.Users.ListUsers(ctx, &warrenv1.ListUsersRequest{}) // only admins may, in all versions
-	if connect.CodeOf(err) == connect.CodePermissionDenied {
-		return fmt.Errorf("nothing was changed: only admins can %s: use the context of an admin, or run the command as root on a manager's machine", action)
-	}
-	return err
+// Run runs the command.
+func (c *MachineAdd) Run(ctx context.Context, s *Session) error {
+	add := machines.Addition{Machines: c.Machines, DryRun: c.DryRun, Source: c.Source, Manager: c.Manager, Ingress: c.Ingress}
+	return add.Run(ctx, s.machines())
 }
 
-// refuse returns an error with everything that prevents what the command wants.
-func (r *remote) refuse(s *Session, w machines.Wishes) error {
-	if problems := machines.Problems(r.Machines, w); len(problems) > 0 {
-		return fmt.Errorf("nothing was changed, because Warren cannot run there:\n  %s", strings.Join(problems, "\n  "))
+// MachineRm is the command `machine rm`.
+type MachineRm struct {
+	overSSH
+	Deadline    *time.Duration `help:"After this time, stop the tasks that are left on the machines, even without replacements. Default: never." placeholder:"DURATION"`
+	MoveVolumes bool           `help:"First move the data of volumes to other nodes, so that the tasks that need it can follow."`
+	Force       bool           `short:"f" help:"Stop all tasks now, and leave even if only these machines have the data of a volume, or if the other managers lose their quorum."`
+	Timeout     *time.Duration `help:"Stop waiting for the tasks after this time; 0 for no limit. Default: no limit on a terminal, otherwise 10m in which no task leaves a machine." placeholder:"DURATION"`
+}
+
+// Help returns the text below the usage line.
+func (MachineRm) Help() string {
+	return "Moves the tasks to other nodes, as `warrenctl node drain` does, and shows what it waits for. Then the machines leave the cluster, and Warren's packages are removed. " +
+		"The command shows what stays on the machines: it deletes no volumes, and does not remove containerd. If something fails, run the command again: it continues.\n\n" +
+		"You can also name nodes. If a machine no longer exists, use `warrenctl node rm`, and for a manager `warrenctl manager rm`.\n\nExample:\n\n    warrenctl machine rm root@m4"
+}
+
+// Run runs the command.
+func (c *MachineRm) Run(ctx context.Context, s *Session) error {
+	remove := machines.Removal{
+		Machines: c.Machines, DryRun: c.DryRun, Deadline: c.Deadline, MoveVolumes: c.MoveVolumes, Force: c.Force,
+		Drain: func(ctx context.Context, nodes []string, deadline *time.Duration) error {
+			return c.drain(ctx, s, nodes, deadline)
+		},
 	}
-	for _, m := range r.Machines {
-		if m.Swarm {
-			s.warn([]string{m.Name() + " belongs to a Docker Swarm. Warren runs beside it, but both can use all processors and memory of the machine"})
+	return remove.Run(ctx, s.machines())
+}
+
+// drain does the work of `node drain`.
+func (c *MachineRm) drain(ctx context.Context, s *Session, refs []string, deadline *time.Duration) error {
+	if c.MoveVolumes {
+		if err := s.moveVolumes(ctx, refs); err != nil {
+			return err
 		}
+	}
+	err := (&emptying{Nodes: refs, Timeout: c.Timeout}).drain(ctx, s, deadline, func(string) error { return nil })
+	if err != nil {
+		return fmt.Errorf("%w; to remove the machine although tasks are left, give --deadline or --force", err)
 	}
 	return nil
 }
 
-// begin starts to show what happens on the machines, and returns the function that ends this.
-func (r *remote) begin(s *Session) (end func()) {
-	if r.plan != nil {
-		return func() {}
-	}
-	r.board = progress.NewBoard(s.Streams)
-	return r.board.Close
-}
-
-// each calls the function for machines at the same time, and returns all errors. In a dry run, it
-// calls the function for one machine after another.
-func (r *remote) each(group []*machines.Machine, do func(*machines.Machine) error) error {
-	if r.plan != nil {
-		return forEach(group, do)
-	}
-	return each(group, func(m *machines.Machine) error {
-		err := do(m)
-		if err != nil {
-			r.board.Fail(m.Name())
-		}
-		return err
-	})
-}
-
-// done shows that a machine is finished.
-func (r *remote) done(m *machines.Machine, result string) {
-	if r.plan == nil {
-		r.board.Done(m.Name(), result)
-	}
-}
-
-// printPlan prints the commands of a dry run.
-func (r *remote) printPlan(s *Session) error {
-	if r.plan.String() == "" {
-		s.Err.Printf("Nothing would change.")
-		return nil
-	}
-	s.Err.Printf("Nothing has changed. These commands would run, as root on the machines:")
-	return s.print(strings.TrimSpace(r.plan.String()))
-}
-
-// each calls the function for all machines at the same time, and returns all errors.
-func each(group []*machines.Machine, do func(*machines.Machine) error) error {
-	failed := make([]error, len(group))
-	var running errgroup.Group
-	for i, m := range group {
-		running.Go(func() error {
-			failed[i] = do(m)
-			return nil
-		})
-	}
-	_ = running.Wait() // the errors are in failed
-	return errors.Join(failed...)
-}
-
-// packagesFor returns the names of the packages for a machine.
-func packagesFor(manager, ingress bool) []string {
-	packages := []string{"warren-agent", "warrenctl"}
-	if manager {
-		packages = append(packages, "warren-manager")
-	}
-	if ingress {
-		packages = append(packages, "warren-ingress")
-	}
-	return packages
-}
-
-// roleOf describes a machine that has joined.
-func roleOf(manager bool) string {
-	if manager {
-		return "manager and node"
-	}
-	return "node"
-}
-
-// parseRanges parses address ranges that the user has given.
-func parseRanges(all ...string) ([]netip.Prefix, error) {
-	var ranges []netip.Prefix
-	for _, text := range all {
-		r, err := netip.ParsePrefix(text)
-		if err != nil {
-			return nil, failure.Usagef("%q is not an address range, such as 10.208.0.0/12", text)
-		}
-		ranges = append(ranges, r)
-	}
-	return ranges, nil
+// machines returns the part of the session that the packages machines and upgrade use.
+func (s *Session) machines() *machines.Session {
+	return &machines.Session{Client: s.Client, Streams: s.Streams}
 }

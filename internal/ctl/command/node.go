@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/cuemby/warren/internal/ctl/client"
 	"github.com/cuemby/warren/internal/ctl/failure"
@@ -218,30 +217,10 @@ func (s *Session) updateNode(ctx context.Context, ref string, change func(*warre
 
 // writeNode reads a node, changes its spec and writes it. The time limit of a drain (within) is nil
 // if there is none.
-func (s *Session) writeNode(ctx context.Context, ref string, within *time.Duration, change func(*warrenv1.NodeSpec)) (written *warrenv1.Node, err error) {
-	err = retry(func() error {
-		entry, err := s.node(ctx, ref)
-		if err != nil {
-			return err
-		}
-		meta := entry.GetNode().GetMeta()
-		spec := &warrenv1.NodeSpec{}
-		if was := entry.GetNode().GetSpec(); was != nil {
-			spec = proto.CloneOf(was)
-		}
-		change(spec)
-		req := &warrenv1.UpdateNodeRequest{Ref: meta.GetId(), Spec: spec, Version: meta.GetVersion()}
-		if within != nil {
-			req.DrainWithin = durationpb.New(*within)
-		}
-		res, err := s.Nodes.UpdateNode(ctx, req)
-		if err == nil {
-			written = res.GetNode()
-			s.warn(res.GetWarnings())
-		}
-		return err
-	})
-	return written, err
+func (s *Session) writeNode(ctx context.Context, ref string, within *time.Duration, change func(*warrenv1.NodeSpec)) (*warrenv1.Node, error) {
+	res, err := s.ChangeNode(ctx, ref, within, change)
+	s.Warn(res.GetWarnings()...)
+	return res.GetNode(), err
 }
 
 // NodeUpdate is the command `node update`.

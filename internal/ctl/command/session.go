@@ -6,7 +6,6 @@ import (
 	"io"
 	"time"
 
-	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/ctl/client"
@@ -84,11 +83,7 @@ func (l LookOn) limits(s *Session) progress.Limits {
 }
 
 // warn prints the manager's warnings.
-func (s *Session) warn(warnings []string) {
-	for _, w := range warnings {
-		s.Err.Printf("%s %s", s.Err.Paint(output.Warning, "warning:"), output.OneLine(w))
-	}
-}
+func (s *Session) warn(warnings []string) { s.Warn(warnings...) }
 
 // forEach calls the function `do` for every ref, also after an error. It returns all errors
 // together.
@@ -116,20 +111,8 @@ func collect[T any](refs []string, get func(ref string) (T, error)) ([]T, error)
 	return all, err
 }
 
-// An update can conflict with the update of another user. The constant `conflicts` is the maximum
-// number of tries.
-const conflicts = 10
-
-// retry calls the function `change`, which reads an object, changes it and writes it. If somebody
-// else wrote the object between the read and the write, retry calls `change` again.
-func retry(change func() error) error {
-	for n := 1; ; n++ {
-		err := change()
-		if err == nil || connect.CodeOf(err) != connect.CodeAborted || n == conflicts {
-			return err
-		}
-	}
-}
+// retry repeats a change after a conflict with the change of another user.
+func retry(change func() error) error { return client.Retry(change) }
 
 // print writes a line of the command's result.
 func (s *Session) print(line string) error { return s.Out.Println(line) }

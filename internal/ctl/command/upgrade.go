@@ -2,14 +2,11 @@ package command
 
 import (
 	"context"
-	"fmt"
 	"strings"
 
 	"github.com/cuemby/warren/internal/ctl/failure"
 	"github.com/cuemby/warren/internal/ctl/machines"
-	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/software"
-	"github.com/cuemby/warren/internal/version"
+	"github.com/cuemby/warren/internal/ctl/upgrade"
 )
 
 // ClusterUpgrade is the command `cluster upgrade`.
@@ -34,71 +31,22 @@ func (ClusterUpgrade) Help() string {
 
 // Run runs the command.
 func (c *ClusterUpgrade) Run(ctx context.Context, s *Session) error {
-	if c.Parallel < 1 {
-		return failure.Usagef("--parallel is %d, and must be at least 1", c.Parallel)
+	options := upgrade.Options{
+		DryRun: c.DryRun, Force: c.Force, OS: c.OS, Parallel: c.Parallel, SSH: c.SSH,
+		Source: c.Source, Output: c.Output, Version: c.Version,
+		Confirm: func(ctx context.Context) (bool, error) { return c.confirm(ctx, s) },
 	}
-	if strings.Contains(c.Packages, "://") && c.DryRun {
-		return failure.Usagef("--dry-run cannot be combined with the URL of a repository, because the machines would have to use the repository first")
-	}
-	from, err := openSupply(ctx, c.Source, c.release())
-	if err != nil {
-		return err
-	}
-	u := &upgrade{ClusterUpgrade: c, Session: s, from: from}
-	defer u.close(context.WithoutCancel(ctx))
-	if err := u.prepare(ctx); err != nil {
-		return err
-	}
-	plan := u.plan()
-	if c.Output != "table" {
-		err = output.Value(s.Out, c.Output, plan)
-	} else if len(plan) > 0 {
-		err = output.ListFlags{Output: c.Output}.List(s.Out, planTable(plan))
-	}
-	if err != nil {
-		return err
-	}
-	if len(plan) == 0 {
-		s.Err.Printf("All machines run version %s.", software.DisplayVersion(u.version))
-		if u.spec.GetPackages() == nil && !from.given && !c.OS && c.Version == "" {
-			s.Err.Printf("Their package repositories have no newer one. To upgrade from a folder, give --packages FOLDER --ssh root@{hostname}.")
-		}
-	}
-	if c.OS {
-		u.showSystems()
-	}
-	if c.DryRun {
-		return nil
-	}
-	if len(plan) == 0 && !c.OS {
-		u.remember(ctx)
-		return nil
-	}
-	if !c.Yes {
-		if s.terminal() == nil {
-			return failure.Usagef("there is no terminal for the confirmation: give --yes")
-		}
-		got, err := s.answer(ctx, "Upgrade these machines? [y/N]")
-		if err != nil {
-			return err
-		}
-		if word := strings.ToLower(got); word != "y" && word != "yes" {
-			s.Err.Printf("Nothing was changed.")
-			return nil
-		}
-	}
-	if err := u.run(ctx); err != nil {
-		return fmt.Errorf("%w\nThe upgrade has stopped. Containers keep running. When the problem is solved, run the same command again to continue, or `warrenctl cluster upgrade VERSION` with the old version to go back", err)
-	}
-	u.remember(ctx)
-	s.Err.Printf("All machines run version %s.", software.DisplayVersion(u.version))
-	return nil
+	return options.Run(ctx, s.machines())
 }
 
-// release returns the version whose published files the source "release" offers.
-func (c *ClusterUpgrade) release() string {
-	if c.Version == "" {
-		return version.Version
+// confirm reports whether the user wants the upgrade whose plan was just shown.
+func (c *ClusterUpgrade) confirm(ctx context.Context, s *Session) (bool, error) {
+	if c.Yes {
+		return true, nil
 	}
-	return "v" + strings.TrimPrefix(c.Version, "v")
+	if s.terminal() == nil {
+		return false, failure.Usagef("there is no terminal for the confirmation: give --yes")
+	}
+	got, err := s.answer(ctx, "Upgrade these machines? [y/N]")
+	return strings.EqualFold(got, "y") || strings.EqualFold(got, "yes"), err
 }

@@ -25,6 +25,13 @@ type Streams struct {
 	Now func() time.Time
 }
 
+// Warn prints warnings to standard error.
+func (s *Streams) Warn(warnings ...string) {
+	for _, w := range warnings {
+		s.Err.Printf("%s %s", s.Err.Paint(Warning, "warning:"), OneLine(w))
+	}
+}
+
 // Shared returns the same streams for several goroutines that write at the same time.
 func (s *Streams) Shared() *Streams {
 	shared := *s

@@ -1,24 +1,25 @@
-package command
+package upgrade
 
 import (
 	"strings"
 	"testing"
 
+	"github.com/cuemby/warren/internal/ctl/machines"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // machineWith returns a machine that has the first of these versions of the agent's package, and can
 // install the others.
-func machineWith(name, installed string, versions ...string) *upgradeTarget {
+func machineWith(name, installed string, versions ...string) *machine {
 	p := &warrenv1.NodePackage{Name: "warren-agent", Version: installed}
 	for _, v := range versions {
 		p.Versions = append(p.Versions, &warrenv1.PackageVersion{Version: strings.TrimSuffix(v, "!"), TooOld: strings.HasSuffix(v, "!")})
 	}
-	return &upgradeTarget{name: name, software: &warrenv1.NodeSoftware{Packages: []*warrenv1.NodePackage{p}}}
+	return &machine{name: name, software: &warrenv1.NodeSoftware{Packages: []*warrenv1.NodePackage{p}}}
 }
 
 func TestUpgradeVersionThatAllMachinesOffer(t *testing.T) {
-	targets := []*upgradeTarget{machineWith("m1", "1.0.0", "1.2.0", "1.1.0", "1.0.0!"), machineWith("m2", "1.1.0", "1.1.0", "1.0.0")}
+	targets := []*machine{machineWith("m1", "1.0.0", "1.2.0", "1.1.0", "1.0.0!"), machineWith("m2", "1.1.0", "1.1.0", "1.0.0")}
 	for wanted, want := range map[string]string{"": "1.1.0", "v1.0.0": "1.0.0", "1.0.0": "1.0.0"} {
 		if got, err := chooseVersion(targets, wanted); err != nil || got != want {
 			t.Errorf("version %q: got %q, %v, want %q", wanted, got, err, want)
@@ -65,7 +66,7 @@ func TestUpgradeRefusedIfClusterHasProblems(t *testing.T) {
 		{Service: &warrenv1.Service{Spec: &warrenv1.ServiceSpec{Name: "api"}, Rollout: &warrenv1.Rollout{State: warrenv1.RolloutState_ROLLOUT_STATE_PAUSED}}},
 		{Service: &warrenv1.Service{Spec: &warrenv1.ServiceSpec{Name: "good"}}, Progress: &warrenv1.ServiceProgress{Desired: 3, Running: 3}},
 	}
-	got := strings.Join(upgradeProblems(cluster, nodes, services), "\n")
+	got := strings.Join(clusterProblems(cluster, nodes, services), "\n")
 	for _, want := range []string{"manager m2 cannot be reached", "node m3 is down", "service web runs 2 of 3 tasks", "service api has a rollout"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("want %q in:\n%s", want, got)
@@ -95,11 +96,11 @@ func TestTasksThatWorkedBeforeUpgradeMustWorkAfterwards(t *testing.T) {
 }
 
 func TestUpgradeEndsForDaemonThatIsNoMember(t *testing.T) {
-	target := &upgradeTarget{name: "m1", node: &warrenv1.Node{}, software: &warrenv1.NodeSoftware{
-		Packages: []*warrenv1.NodePackage{{Name: managerPackage, Version: "1.0.0"}},
+	target := &machine{name: "m1", node: &warrenv1.Node{}, software: &warrenv1.NodeSoftware{
+		Packages: []*warrenv1.NodePackage{{Name: machines.ManagerPackage, Version: "1.0.0"}},
 	}}
 	for version, want := range map[string]int{"1.0.0": 0, "1.1.0": 1} {
-		if plan := (&upgrade{targets: []*upgradeTarget{target}, version: version}).plan(); len(plan) != want {
+		if plan := (&upgrade{targets: []*machine{target}, version: version}).plan(); len(plan) != want {
 			t.Errorf("to version %s: %v", version, plan)
 		}
 	}

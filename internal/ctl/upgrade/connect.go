@@ -1,4 +1,4 @@
-package command
+package upgrade
 
 import (
 	"context"
@@ -22,16 +22,16 @@ func (u *upgrade) recall() error {
 	switch r := u.spec.GetPackages().GetRepository(); {
 	case r.GetInUse():
 		return nil
-	case r != nil && u.DryRun && !u.from.given:
+	case r != nil && u.DryRun && !u.from.Given:
 		return failure.Usagef("not all machines use the repository %s yet, so --dry-run cannot read its versions: "+
 			"run the command without --dry-run and --yes, which adds the repository over SSH, shows the plan, and asks before it installs anything", r.GetUrl())
 	}
-	err := u.from.recall(u.Session, u.spec.GetPackages(), u.release())
+	err := u.from.Recall(u.Session, u.spec.GetPackages(), u.release())
 	switch {
 	case err == nil:
 		return nil
 	case u.OS: // the updates of the systems do not depend on it
-		u.warn([]string{"Warren itself is upgraded only from the machines' repositories: " + err.Error()})
+		u.Warn("Warren itself is upgraded only from the machines' repositories: " + err.Error())
 		return nil
 	}
 	return fmt.Errorf("nothing was changed: %w", err)
@@ -41,12 +41,12 @@ func (u *upgrade) recall() error {
 // that the user has not asked for. Machines also offer their installed versions, so the chosen version
 // need not be that of the folder.
 func (u *upgrade) checkFolder() error {
-	if u.from.source.GetFolder() == nil || !u.from.given && (u.OS || u.Version != "") && len(u.plan()) == 0 {
+	if u.from.Source.GetFolder() == nil || !u.from.Given && (u.OS || u.Version != "") && len(u.plan()) == 0 {
 		return nil
 	}
 	dotted := strings.NewReplacer("-", ".").Replace // the names of published files have 1.4.2.rc.1
 	for _, t := range u.targets {
-		versions, err := machines.Versions(u.from.packages, t.over, t.over.Installed())
+		versions, err := machines.Versions(u.from.Packages, t.over, t.over.Installed())
 		if err != nil {
 			return err
 		}
@@ -54,7 +54,7 @@ func (u *upgrade) checkFolder() error {
 			if dotted(v) != dotted(software.ProgramVersion(u.version)) || u.older && u.Version == "" {
 				return failure.Usagef("nothing was changed: %s has version %s, which is not the newest or the requested one: "+
 					"give --packages with another folder, also to continue an interrupted upgrade, or run `warrenctl cluster upgrade %[2]s` with this folder",
-					view.PackageSource(u.from.source), version.Display(v))
+					view.PackageSource(u.from.Source), version.Display(v))
 			}
 		}
 	}
@@ -65,23 +65,23 @@ func (u *upgrade) checkFolder() error {
 func (u *upgrade) remember(ctx context.Context) {
 	var targets map[string]string
 	if u.group != nil {
-		targets = sshTargets(u.group.Machines)
+		targets = machines.SSHTargets(u.group.Machines)
 	}
-	u.from.everywhere = u.complete
-	u.from.remember(ctx, u.Session, u.spec, nil, targets)
+	u.from.Everywhere = u.complete
+	u.from.Remember(ctx, u.Session, u.spec, nil, targets)
 }
 
 // connect opens connections to the machines whose agents cannot upgrade them. If packages come from
 // somewhere else than the machines' repositories, or a manager is too old to pass the steps to agents,
 // these are all machines.
 func (u *upgrade) connect(ctx context.Context, cluster string) error {
-	var need []*upgradeTarget
+	var need []*machine
 	var unreached, ssh []string
-	oldManager := slices.ContainsFunc(u.targets, func(t *upgradeTarget) bool {
+	oldManager := slices.ContainsFunc(u.targets, func(t *machine) bool {
 		return slices.Contains([]string{"v0.1.0", "v0.2.0"}, version.Display(t.manager.GetVersion()))
 	})
 	for _, t := range u.targets {
-		if u.from.source == nil && !oldManager && slices.Contains(t.node.GetFacts().GetFeatures(), warrenv1.AgentFeature_AGENT_FEATURE_UPGRADES) {
+		if u.from.Source == nil && !oldManager && slices.Contains(t.node.GetFacts().GetFeatures(), warrenv1.AgentFeature_AGENT_FEATURE_UPGRADES) {
 			continue
 		}
 		if err := checkReported(u.SSH, t.name, t.address()); err != nil {
@@ -96,9 +96,9 @@ func (u *upgrade) connect(ctx context.Context, cluster string) error {
 	switch names := strings.Join(unreached, ", "); {
 	case len(need) == 0:
 		return nil
-	case names != "" && u.from.source.GetRepository() != nil:
+	case names != "" && u.from.Source.GetRepository() != nil:
 		return failure.Usagef("nothing was changed: the repository must be added to these machines over SSH: %s: give --ssh root@{hostname}, or --packages repositories if you have added it yourself", names)
-	case names != "" && u.from.source != nil:
+	case names != "" && u.from.Source != nil:
 		return failure.Usagef("nothing was changed: the packages must reach these machines over SSH: %s: give --ssh root@{hostname}, or --packages repositories if the machines' repositories contain Warren", names)
 	case names != "" && oldManager:
 		return fmt.Errorf("nothing was changed: managers older than 0.3.0 cannot let agents upgrade their machines: %s: give --ssh root@{hostname} to upgrade them over SSH", names)
@@ -112,7 +112,7 @@ func (u *upgrade) connect(ctx context.Context, cluster string) error {
 		}
 		return err
 	}
-	if err := each(u.group.Machines, func(m *machines.Machine) error { return m.Check(ctx) }); err != nil {
+	if err := machines.Each(u.group.Machines, func(m *machines.Machine) error { return m.Check(ctx) }); err != nil {
 		return err
 	}
 	for i, t := range need {
@@ -138,13 +138,13 @@ func checkReported(pattern, hostname, address string) error {
 
 // sshTarget returns how to reach a machine, and reports whether this is known. The target is empty if
 // the command runs on this machine, and gives it the packages directly.
-func (u *upgrade) sshTarget(t *upgradeTarget) (target string, ok bool) {
+func (u *upgrade) sshTarget(t *machine) (target string, ok bool) {
 	if u.SSH != "" {
 		target = strings.NewReplacer("{hostname}", t.name, "{address}", t.address()).Replace(u.SSH)
 	} else if remembered := u.spec.GetPackages().GetSshTargets()[t.name]; machines.IsPlainTarget(remembered) {
 		target = remembered
 	}
-	if u.from.source != nil && isThisMachine(t.name) && (target == "" || os.Geteuid() == 0) {
+	if u.from.Source != nil && isThisMachine(t.name) && (target == "" || os.Geteuid() == 0) {
 		return "", true
 	}
 	return target, target != ""
@@ -159,7 +159,7 @@ func isThisMachine(hostname string) bool {
 
 // is reports whether one of the identities that were found on a machine belongs to the target. There
 // are none if the daemons have other data folders, and then nothing contradicts the user's target.
-func (t *upgradeTarget) is(cluster string, agent, manager *pki.Identity) bool {
+func (t *machine) is(cluster string, agent, manager *pki.Identity) bool {
 	if agent != nil && t.node != nil {
 		return agent.Cluster == cluster && agent.Name == t.node.GetMeta().GetId()
 	}

@@ -1,4 +1,4 @@
-package command
+package machines
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/ctl/machines"
+	"github.com/cuemby/warren/internal/ctl/client"
 	"github.com/cuemby/warren/internal/ctl/view"
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/version"
@@ -20,52 +20,53 @@ import (
 // are the first calls from this computer, so a firewall may drop them.
 const rememberTimeout = 20 * time.Second
 
-// supply is where a command gets Warren's packages from: the source that the user has given, or else
+// Supply is where a command gets Warren's packages from: the source that the user has given, or else
 // the one that the cluster remembers.
-type supply struct {
-	flags    machines.Source
-	given    bool
-	packages machines.Packages
-	source   *warrenv1.PackageSource // nil for the repositories that the machines already use
-	// everywhere is set when the command has given the source to all machines of the cluster.
-	everywhere bool
+type Supply struct {
+	flags    Source
+	Given    bool // the user has given a source
+	Packages Packages
+	Source   *warrenv1.PackageSource // nil for the repositories that the machines already use
+	// Everywhere is set when the command has given the source to all machines of the cluster.
+	Everywhere bool
 }
 
-// openSupply opens the source that the flags name. `release` is the version for the source "release".
-func openSupply(ctx context.Context, flags machines.Source, release string) (*supply, error) {
+// OpenSupply opens the source that the flags name. `release` is the version for the source "release".
+func OpenSupply(ctx context.Context, flags Source, release string) (*Supply, error) {
 	packages, err := flags.Open(ctx, release)
 	if err != nil {
 		return nil, err
 	}
-	p := &supply{flags: flags, given: flags.Packages != "", packages: packages}
-	if p.source, err = machines.Describe(packages); err != nil {
-		p.close()
+	p := &Supply{flags: flags, Given: flags.Packages != "", Packages: packages}
+	if p.Source, err = Describe(packages); err != nil {
+		p.Close()
 		return nil, err
 	}
 	return p, nil
 }
 
-func (p *supply) close() { _ = p.packages.Close() } // at worst, temporary files stay
+// Close deletes temporary files on this computer.
+func (p *Supply) Close() { _ = p.Packages.Close() } // at worst, temporary files stay
 
-// recall opens the source that the cluster remembers, unless the user has given one.
-func (p *supply) recall(s *Session, remembered *warrenv1.PackageSource, release string) error {
-	if p.given || remembered == nil {
+// Recall opens the source that the cluster remembers, unless the user has given one.
+func (p *Supply) Recall(s *Session, remembered *warrenv1.PackageSource, release string) error {
+	if p.Given || remembered == nil {
 		return nil
 	}
-	packages, err := machines.Reopen(remembered, release)
+	packages, err := Reopen(remembered, release)
 	if err != nil {
 		return fmt.Errorf("the cluster gets its packages from %s, but %s: give a source with --packages, such as `--packages dist` after `make packages`",
 			view.PackageSource(remembered), err.Error())
 	}
-	p.packages, p.source = packages, remembered
+	p.Packages, p.Source = packages, remembered
 	s.Err.Printf("The packages come from %s.", view.PackageSource(remembered))
 	return nil
 }
 
 // prepare chooses the source for the packages that machines lack, and checks that a folder contains
 // them in the version of the cluster. `cluster` is nil if it does not exist yet.
-func (p *supply) prepare(s *Session, cluster *warrenv1.GetClusterResponse, group []*machines.Machine, wanted func(*machines.Machine) []string) error {
-	if !slices.ContainsFunc(group, func(m *machines.Machine) bool { return len(m.Missing(wanted(m))) > 0 }) {
+func (p *Supply) prepare(s *Session, cluster *warrenv1.GetClusterResponse, group []*Machine, wanted func(*Machine) []string) error {
+	if !slices.ContainsFunc(group, func(m *Machine) bool { return len(m.Missing(wanted(m))) > 0 }) {
 		return nil
 	}
 	running := ""
@@ -74,12 +75,12 @@ func (p *supply) prepare(s *Session, cluster *warrenv1.GetClusterResponse, group
 			running = m.GetVersion()
 		}
 	}
-	if err := p.recall(s, cluster.GetCluster().GetSpec().GetPackages(), running); err != nil {
+	if err := p.Recall(s, cluster.GetCluster().GetSpec().GetPackages(), running); err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
 	other := ""
 	for _, m := range group {
-		versions, err := machines.Versions(p.packages, m, m.Missing(wanted(m)))
+		versions, err := Versions(p.Packages, m, m.Missing(wanted(m)))
 		if err != nil {
 			return fmt.Errorf("nothing was changed: %w", err)
 		}
@@ -90,33 +91,33 @@ func (p *supply) prepare(s *Session, cluster *warrenv1.GetClusterResponse, group
 	if other == "" {
 		return nil
 	}
-	differs := fmt.Sprintf("%s has version %s, and the cluster runs %s", view.PackageSource(p.source), version.Display(other), version.Display(running))
-	if !p.given {
+	differs := fmt.Sprintf("%s has version %s, and the cluster runs %s", view.PackageSource(p.Source), version.Display(other), version.Display(running))
+	if !p.Given {
 		return fmt.Errorf("nothing was changed: %s: give --packages with a folder that has version %s, or, if the folder is newer, run `warrenctl cluster upgrade` first", differs, version.Display(running))
 	}
-	s.warn([]string{differs + ": afterwards, run `warrenctl cluster upgrade` with the newer one"})
+	s.Warn(differs + ": afterwards, run `warrenctl cluster upgrade` with the newer one")
 	return nil
 }
 
-// sshTargets returns how ssh has reached the machines, by their hostnames.
-func sshTargets(group []*machines.Machine) map[string]string {
+// SSHTargets returns how ssh has reached the machines, by their hostnames.
+func SSHTargets(group []*Machine) map[string]string {
 	targets := map[string]string{}
 	for _, m := range group {
-		if machines.IsPlainTarget(m.Target) {
+		if IsPlainTarget(m.Target) {
 			targets[m.Hostname] = m.Target
 		}
 	}
 	return targets
 }
 
-// apply replaces the source in spec if the user has given one. It also adds the targets, for upgrades
+// Apply replaces the source in spec if the user has given one. It also adds the targets, for upgrades
 // that need SSH.
-func (p *supply) apply(spec *warrenv1.ClusterSpec, targets map[string]string) {
+func (p *Supply) Apply(spec *warrenv1.ClusterSpec, targets map[string]string) {
 	all := maps.Collect(maps.All(spec.GetPackages().GetSshTargets()))
 	maps.Copy(all, targets)
 	before := spec.GetPackages().GetRepository()
-	if p.given {
-		spec.Packages = proto.CloneOf(p.source)
+	if p.Given {
+		spec.Packages = proto.CloneOf(p.Source)
 	}
 	if spec.GetPackages() != nil {
 		spec.Packages.SshTargets = all
@@ -125,18 +126,18 @@ func (p *supply) apply(spec *warrenv1.ClusterSpec, targets map[string]string) {
 		same := func(other *warrenv1.PackageRepository) bool {
 			return r.GetUrl() == other.GetUrl() && r.GetKey() == other.GetKey()
 		}
-		r.InUse = before.GetInUse() && same(before) || p.everywhere && same(p.source.GetRepository())
+		r.InUse = before.GetInUse() && same(before) || p.Everywhere && same(p.Source.GetRepository())
 	}
 }
 
-// remember stores the source and the targets of ssh in the cluster, whose spec was `before`. The
+// Remember stores the source and the targets of ssh in the cluster, whose spec was `before`. The
 // machines are complete by now, so a failure is only a warning.
-func (p *supply) remember(ctx context.Context, s *Session, before *warrenv1.ClusterSpec, plan *machines.Plan, targets map[string]string) {
+func (p *Supply) Remember(ctx context.Context, s *Session, before *warrenv1.ClusterSpec, plan *Plan, targets map[string]string) {
 	after := &warrenv1.ClusterSpec{Packages: proto.CloneOf(before.GetPackages())}
 	if plan != nil {
 		targets = nil // no command stores them alone
 	}
-	p.apply(after, targets)
+	p.Apply(after, targets)
 	if proto.Equal(before.GetPackages(), after.GetPackages()) {
 		return
 	}
@@ -150,13 +151,13 @@ func (p *supply) remember(ctx context.Context, s *Session, before *warrenv1.Clus
 	}
 	ctx, cancel := context.WithTimeout(ctx, rememberTimeout)
 	defer cancel()
-	if err := retry(func() error { return p.store(ctx, s, targets) }); err != nil {
-		s.warn([]string{"the cluster does not remember where its packages come from: " + err.Error() + ": when `warrenctl cluster info` works, run this command again"})
+	if err := client.Retry(func() error { return p.store(ctx, s, targets) }); err != nil {
+		s.Warn("the cluster does not remember where its packages come from: " + err.Error() + ": when `warrenctl cluster info` works, run this command again")
 	}
 }
 
 // store writes the source and the targets. It drops the targets of machines that have left.
-func (p *supply) store(ctx context.Context, s *Session, targets map[string]string) error {
+func (p *Supply) store(ctx context.Context, s *Session, targets map[string]string) error {
 	res, err := s.Client.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
 	if err != nil {
 		return err
@@ -167,14 +168,14 @@ func (p *supply) store(ctx context.Context, s *Session, targets map[string]strin
 	}
 	members := map[string]bool{}
 	for _, e := range nodes {
-		members[nodeName(e.GetNode())] = true
+		members[view.NodeName(e.GetNode())] = true
 	}
 	for _, m := range res.GetManagers() {
-		members[managerName(m)] = true
+		members[view.ManagerName(m)] = true
 	}
 	spec := proto.CloneOf(res.GetCluster().GetSpec())
 	maps.DeleteFunc(spec.GetPackages().GetSshTargets(), func(hostname, _ string) bool { return !members[hostname] })
-	p.apply(spec, targets)
+	p.Apply(spec, targets)
 	_, err = s.Client.Cluster.UpdateCluster(ctx, &warrenv1.UpdateClusterRequest{Spec: spec, Version: res.GetCluster().GetMeta().GetVersion()})
 	return err
 }

@@ -1,4 +1,4 @@
-package command
+package upgrade
 
 import (
 	"cmp"
@@ -14,8 +14,8 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// PlannedUpgrade is a machine in the plan of an upgrade.
-type PlannedUpgrade struct {
+// Planned is a machine in the plan of an upgrade.
+type Planned struct {
 	Machine  string   `json:"machine"`
 	Packages []string `json:"packages"`
 	From     []string `json:"from"`
@@ -25,7 +25,7 @@ type PlannedUpgrade struct {
 }
 
 // planTable returns the plan as a table.
-func planTable(plan []PlannedUpgrade) *output.Table {
+func planTable(plan []Planned) *output.Table {
 	t := &output.Table{Columns: []output.Column{
 		{Title: "MACHINE", Key: "Machine"}, {Title: "PACKAGES", Key: "Packages", Elastic: true}, {Title: "FROM", Key: "From"}, {Title: "TO", Key: "To"}, {Title: "OVER", Key: "Over"},
 	}}
@@ -37,11 +37,11 @@ func planTable(plan []PlannedUpgrade) *output.Table {
 	return t
 }
 
-// upgradeProblems returns why the cluster is not ready for an upgrade.
-func upgradeProblems(cluster *warrenv1.GetClusterResponse, nodes []*warrenv1.NodeEntry, services []*warrenv1.ServiceEntry) (problems []string) {
+// clusterProblems returns why the cluster is not ready for an upgrade.
+func clusterProblems(cluster *warrenv1.GetClusterResponse, nodes []*warrenv1.NodeEntry, services []*warrenv1.ServiceEntry) (problems []string) {
 	for _, m := range cluster.GetManagers() {
 		if !m.GetReachable() && !m.GetLeader() {
-			problems = append(problems, "manager "+managerName(m)+" cannot be reached")
+			problems = append(problems, "manager "+view.ManagerName(m)+" cannot be reached")
 		}
 	}
 	if cluster.GetCaRotation() {
@@ -49,7 +49,7 @@ func upgradeProblems(cluster *warrenv1.GetClusterResponse, nodes []*warrenv1.Nod
 	}
 	for _, e := range nodes {
 		if now := e.GetNode().GetStatus().GetState(); now != warrenv1.NodeState_NODE_STATE_READY {
-			problems = append(problems, "node "+nodeName(e.GetNode())+" is "+strings.ToLower(view.NodeState(now))+": see `warrenctl why node "+nodeName(e.GetNode())+"`")
+			problems = append(problems, "node "+view.NodeName(e.GetNode())+" is "+strings.ToLower(view.NodeState(now))+": see `warrenctl why node "+view.NodeName(e.GetNode())+"`")
 		}
 	}
 	for _, e := range services {
@@ -73,17 +73,9 @@ func upgradeProblems(cluster *warrenv1.GetClusterResponse, nodes []*warrenv1.Nod
 	return problems
 }
 
-func nodeName(n *warrenv1.Node) string {
-	return cmp.Or(n.GetFacts().GetHostname(), view.ShortID(n.GetMeta().GetId()))
-}
-
-func managerName(m *warrenv1.Manager) string {
-	return cmp.Or(m.GetHostname(), view.ShortID(m.GetId()))
-}
-
 // chooseVersion returns the version of the packages to install: the one that the user wants, or the
 // newest one that all machines can install.
-func chooseVersion(targets []*upgradeTarget, wanted string) (string, error) {
+func chooseVersion(targets []*machine, wanted string) (string, error) {
 	var common []string // the newest first
 	for i, t := range targets {
 		for _, p := range t.software.GetPackages() {
@@ -109,7 +101,7 @@ func chooseVersion(targets []*upgradeTarget, wanted string) (string, error) {
 }
 
 // heldBack names the machines that cannot install a newer version, although another one can.
-func heldBack(targets []*upgradeTarget, chosen string) (problems []string) {
+func heldBack(targets []*machine, chosen string) (problems []string) {
 	newest := ""
 	for _, t := range targets {
 		for _, p := range t.software.GetPackages() {
@@ -135,7 +127,7 @@ func versionsOf(p *warrenv1.NodePackage) []string {
 }
 
 // describeOffers returns which versions each machine can install.
-func describeOffers(targets []*upgradeTarget) string {
+func describeOffers(targets []*machine) string {
 	offers := make([]string, 0, len(targets))
 	for _, t := range targets {
 		var versions []string
@@ -152,7 +144,7 @@ func describeOffers(targets []*upgradeTarget) string {
 }
 
 // tooOld returns the packages whose version `to` cannot read the data on their machines.
-func tooOld(targets []*upgradeTarget, to string) (names []string) {
+func tooOld(targets []*machine, to string) (names []string) {
 	for _, t := range targets {
 		for _, p := range t.software.GetPackages() {
 			for _, v := range p.GetVersions() {
@@ -166,7 +158,7 @@ func tooOld(targets []*upgradeTarget, to string) (names []string) {
 }
 
 // isOlder reports whether the version `to` is older than an installed one.
-func isOlder(targets []*upgradeTarget, to string) bool {
+func isOlder(targets []*machine, to string) bool {
 	for _, t := range targets {
 		for _, p := range t.software.GetPackages() {
 			if versions := versionsOf(p); slices.Index(versions, to) > slices.Index(versions, p.GetVersion()) {

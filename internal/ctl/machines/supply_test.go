@@ -1,4 +1,4 @@
-package command
+package machines
 
 import (
 	"testing"
@@ -22,7 +22,7 @@ func TestRepositoryInUseOnlyAfterAllMachinesGotIt(t *testing.T) {
 		source := &warrenv1.PackageSource{Kind: &warrenv1.PackageSource_Repository{
 			Repository: &warrenv1.PackageRepository{Url: "https://packages.example", Key: step.key},
 		}}
-		(&supply{given: step.given, everywhere: step.everywhere, source: source}).apply(spec, nil)
+		(&Supply{Given: step.given, Everywhere: step.everywhere, Source: source}).Apply(spec, nil)
 		if got := spec.GetPackages(); got.GetRepository().GetInUse() != step.want || got.GetSshTargets()["m1"] != "root@m1" {
 			t.Errorf("after %s: %v", step.name, got)
 		}

@@ -1,4 +1,4 @@
-package command
+package upgrade
 
 import (
 	"cmp"
@@ -27,10 +27,6 @@ import (
 )
 
 const (
-	// managerPackage is upgraded before all others.
-	managerPackage = "warren-manager"
-	clientPackage  = "warrenctl"
-	ingressPackage = "warren-ingress"
 	// workTimeout limits how long a machine may install packages.
 	workTimeout = 30 * time.Minute
 	// healthTimeout limits how long a machine may need until everything on it works again.
@@ -42,8 +38,8 @@ const (
 	maxChecks = 32
 )
 
-// upgradeTarget is a machine of the cluster.
-type upgradeTarget struct {
+// machine is a machine of the cluster.
+type machine struct {
 	name     string
 	node     *warrenv1.Node    // nil if the machine runs no agent
 	manager  *warrenv1.Manager // nil if it runs no manager
@@ -54,14 +50,14 @@ type upgradeTarget struct {
 
 // upgrade is a running command `cluster upgrade`.
 type upgrade struct {
-	*ClusterUpgrade
-	*Session
-	targets  []*upgradeTarget
+	*Options
+	*machines.Session
+	targets  []*machine
 	complete bool // all nodes and managers are among the targets
 	services []*warrenv1.ServiceEntry
 	group    *machines.Group
 	spec     *warrenv1.ClusterSpec
-	from     *supply
+	from     *machines.Supply
 	version  string // of the packages
 	older    bool   // the version is older than an installed one
 	key      string // unlocks restarted managers; empty without autolock
@@ -73,12 +69,12 @@ type upgrade struct {
 
 func (u *upgrade) close(ctx context.Context) {
 	if u.group != nil {
-		if u.from.source != nil {
-			_ = each(u.group.Machines, func(m *machines.Machine) error { return m.DeleteUploads(ctx) }) // they do no harm
+		if u.from.Source != nil {
+			_ = machines.Each(u.group.Machines, func(m *machines.Machine) error { return m.DeleteUploads(ctx) }) // they do no harm
 		}
 		_ = u.group.Close()
 	}
-	u.from.close()
+	u.from.Close()
 }
 
 // prepare reads what the machines have, and decides which version they get. It changes nothing.
@@ -87,7 +83,7 @@ func (u *upgrade) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := u.requireAdmin(ctx, "upgrade the cluster"); err != nil {
+	if err := u.RequireAdmin(ctx, "upgrade the cluster"); err != nil {
 		return err
 	}
 	nodes, err := u.ListNodes(ctx)
@@ -97,13 +93,13 @@ func (u *upgrade) prepare(ctx context.Context) error {
 	if u.services, err = u.ListServices(ctx); err != nil {
 		return err
 	}
-	if problems := upgradeProblems(cluster, nodes, u.services); len(problems) > 0 {
+	if problems := clusterProblems(cluster, nodes, u.services); len(problems) > 0 {
 		if !u.Force && !u.DryRun {
 			return fmt.Errorf("nothing was changed, because the cluster is not ready for an upgrade:\n  %s\nSolve this first, or give --force", strings.Join(problems, "\n  "))
 		}
-		u.warn(problems)
+		u.Warn(problems...)
 	}
-	u.spec, u.targets = cluster.GetCluster().GetSpec(), upgradeTargets(cluster.GetManagers(), nodes)
+	u.spec, u.targets = cluster.GetCluster().GetSpec(), targetsOf(cluster.GetManagers(), nodes)
 	u.complete = cluster.GetNodesReady() == cluster.GetNodes() &&
 		!slices.ContainsFunc(cluster.GetManagers(), func(m *warrenv1.Manager) bool { return !m.GetReachable() && !m.GetLeader() })
 	if err := u.recall(); err != nil {
@@ -131,7 +127,7 @@ func (u *upgrade) prepare(ctx context.Context) error {
 			"refresh the package lists of the machines that lack it, or name a version to go back to it", describeOffers(u.targets))
 	}
 	if u.Version == "" {
-		u.warn(heldBack(u.targets, u.version))
+		u.Warn(heldBack(u.targets, u.version)...)
 	}
 	if cluster.GetCluster().GetSpec().GetAutolock() && !u.DryRun {
 		res, err := u.Trust.GetUnlockKey(ctx, &warrenv1.GetUnlockKeyRequest{})
@@ -143,15 +139,15 @@ func (u *upgrade) prepare(ctx context.Context) error {
 	return nil
 }
 
-// upgradeTargets returns the machines that can be upgraded now, ordered by name.
-func upgradeTargets(managers []*warrenv1.Manager, nodes []*warrenv1.NodeEntry) (targets []*upgradeTarget) {
+// targetsOf returns the machines that can be upgraded now, ordered by name.
+func targetsOf(managers []*warrenv1.Manager, nodes []*warrenv1.NodeEntry) (targets []*machine) {
 	left := slices.Clone(managers)
 	for _, e := range nodes {
 		n := e.GetNode()
 		if n.GetStatus().GetState() != warrenv1.NodeState_NODE_STATE_READY {
 			continue
 		}
-		t := &upgradeTarget{name: nodeName(n), node: n}
+		t := &machine{name: view.NodeName(n), node: n}
 		if n.GetManager() {
 			i := slices.IndexFunc(left, func(m *warrenv1.Manager) bool {
 				host, _, _ := net.SplitHostPort(m.GetAddr())
@@ -166,15 +162,15 @@ func upgradeTargets(managers []*warrenv1.Manager, nodes []*warrenv1.NodeEntry) (
 	}
 	for _, m := range left {
 		if m.GetReachable() || m.GetLeader() {
-			targets = append(targets, &upgradeTarget{name: managerName(m), manager: m})
+			targets = append(targets, &machine{name: view.ManagerName(m), manager: m})
 		}
 	}
-	slices.SortFunc(targets, func(a, b *upgradeTarget) int { return strings.Compare(a.name, b.name) })
+	slices.SortFunc(targets, func(a, b *machine) int { return strings.Compare(a.name, b.name) })
 	return targets
 }
 
 // address returns where the machine can be reached from outside.
-func (t *upgradeTarget) address() string {
+func (t *machine) address() string {
 	for _, addr := range []string{t.manager.GetAddr(), t.node.GetStatus().GetAddr()} {
 		if host, _, err := net.SplitHostPort(addr); err == nil && !net.ParseIP(host).IsLoopback() {
 			return host
@@ -201,11 +197,11 @@ func (u *upgrade) check(ctx context.Context) error {
 	return errors.Join(failed...)
 }
 
-func (u *upgrade) checkOne(ctx context.Context, t *upgradeTarget) (err error) {
+func (u *upgrade) checkOne(ctx context.Context, t *machine) (err error) {
 	check := &warrenv1.UpgradeNodeRequest{Step: warrenv1.UpgradeStep_UPGRADE_STEP_CHECK}
-	if u.from.source != nil {
+	if u.from.Source != nil {
 		check.Packages = append(t.over.Installed(), t.over.Unfinished...)
-		offered, err := u.from.packages.Offer(ctx, t.over, check.Packages...)
+		offered, err := u.from.Packages.Offer(ctx, t.over, check.Packages...)
 		if err != nil {
 			return err
 		}
@@ -219,7 +215,7 @@ func (u *upgrade) checkOne(ctx context.Context, t *upgradeTarget) (err error) {
 }
 
 // do lets a machine do a step of the upgrade.
-func (u *upgrade) do(ctx context.Context, t *upgradeTarget, r *warrenv1.UpgradeNodeRequest) (*warrenv1.NodeSoftware, error) {
+func (u *upgrade) do(ctx context.Context, t *machine, r *warrenv1.UpgradeNodeRequest) (*warrenv1.NodeSoftware, error) {
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 	var resumption client.Resumption
@@ -261,7 +257,7 @@ func (u *upgrade) unlockHere(ctx context.Context, refused error) bool {
 
 // once sends a step to a machine, and waits for the result. Only machines with a manager receive
 // the unlock key.
-func (u *upgrade) once(ctx context.Context, t *upgradeTarget, r *warrenv1.UpgradeNodeRequest) (*warrenv1.NodeSoftware, error) {
+func (u *upgrade) once(ctx context.Context, t *machine, r *warrenv1.UpgradeNodeRequest) (*warrenv1.NodeSoftware, error) {
 	key := ""
 	if t.manager != nil {
 		key = u.key
@@ -282,7 +278,7 @@ func (u *upgrade) once(ctx context.Context, t *upgradeTarget, r *warrenv1.Upgrad
 }
 
 // ask sends a step to the agent of a machine, and waits for the result.
-func (u *upgrade) ask(ctx context.Context, t *upgradeTarget, r *warrenv1.UpgradeNodeRequest) (*warrenv1.NodeSoftware, error) {
+func (u *upgrade) ask(ctx context.Context, t *machine, r *warrenv1.UpgradeNodeRequest) (*warrenv1.NodeSoftware, error) {
 	stream, err := u.System.UpgradeNode(ctx, r)
 	if err != nil {
 		return nil, err
@@ -303,7 +299,7 @@ func (u *upgrade) ask(ctx context.Context, t *upgradeTarget, r *warrenv1.Upgrade
 }
 
 // step shows what happens on a machine. The check of all machines before the upgrade shows no steps.
-func (u *upgrade) step(t *upgradeTarget, step string) {
+func (u *upgrade) step(t *machine, step string) {
 	if u.board != nil {
 		u.board.Step(t.name, step)
 	}
@@ -312,9 +308,9 @@ func (u *upgrade) step(t *upgradeTarget, step string) {
 // packagesOf returns the packages of the machine that are upgraded with the managers, if `managers`
 // is set, or else those that are upgraded with the nodes. It leaves out packages that have the version
 // already.
-func (u *upgrade) packagesOf(t *upgradeTarget, managers bool) (names []string) {
+func (u *upgrade) packagesOf(t *machine, managers bool) (names []string) {
 	for _, p := range t.software.GetPackages() {
-		early := t.manager != nil && (p.GetName() == managerPackage || p.GetName() == clientPackage)
+		early := t.manager != nil && (p.GetName() == machines.ManagerPackage || p.GetName() == machines.ClientPackage)
 		if early == managers && (p.GetVersion() != u.version || t.runs(p.GetName()) != software.ProgramVersion(u.version)) {
 			names = append(names, p.GetName())
 		}
@@ -324,9 +320,9 @@ func (u *upgrade) packagesOf(t *upgradeTarget, managers bool) (names []string) {
 
 // runs returns the version that a daemon of the machine reports. For packages without a daemon, and
 // for daemons that are not members of the cluster, it returns the version of the package.
-func (t *upgradeTarget) runs(name string) string {
+func (t *machine) runs(name string) string {
 	switch {
-	case name == managerPackage && t.manager != nil:
+	case name == machines.ManagerPackage && t.manager != nil:
 		return t.manager.GetVersion()
 	case name == "warren-agent" && t.node != nil:
 		return t.node.GetFacts().GetAgentVersion()
@@ -335,14 +331,14 @@ func (t *upgradeTarget) runs(name string) string {
 }
 
 // plan returns the machines in the order in which they are upgraded.
-func (u *upgrade) plan() []PlannedUpgrade {
-	plan := []PlannedUpgrade{}
-	add := func(t *upgradeTarget, managers bool) {
+func (u *upgrade) plan() []Planned {
+	plan := []Planned{}
+	add := func(t *machine, managers bool) {
 		names := u.packagesOf(t, managers)
 		if len(names) == 0 {
 			return
 		}
-		p := PlannedUpgrade{Machine: t.name, Packages: names, To: software.DisplayVersion(u.version), Over: "agent"}
+		p := Planned{Machine: t.name, Packages: names, To: software.DisplayVersion(u.version), Over: "agent"}
 		if t.over != nil {
 			p.Over = "ssh"
 			if t.over.Target == "" {
@@ -369,7 +365,7 @@ func (u *upgrade) plan() []PlannedUpgrade {
 func (u *upgrade) phases() []bool { return []bool{!u.older, u.older} }
 
 // ordered returns the machines, or only those with a manager. Then the leader is the last.
-func (u *upgrade) ordered(managers bool) (targets []*upgradeTarget) {
+func (u *upgrade) ordered(managers bool) (targets []*machine) {
 	if !managers {
 		return u.targets
 	}
@@ -408,7 +404,7 @@ func (u *upgrade) run(ctx context.Context) error {
 }
 
 // install installs the packages on a machine.
-func (u *upgrade) install(ctx context.Context, t *upgradeTarget, names []string) error {
+func (u *upgrade) install(ctx context.Context, t *machine, names []string) error {
 	u.step(t, "installing "+strings.Join(names, ", ")+" "+software.DisplayVersion(u.version))
 	has, err := u.do(ctx, t, &warrenv1.UpgradeNodeRequest{
 		Step: warrenv1.UpgradeStep_UPGRADE_STEP_WARREN, Packages: names, Version: u.version, AllowOlder: u.older,
@@ -440,7 +436,7 @@ func (u *upgrade) managers(ctx context.Context) error {
 }
 
 // awaitManager waits until the manager runs the new version, and all managers can be reached.
-func (u *upgrade) awaitManager(ctx context.Context, t *upgradeTarget) error {
+func (u *upgrade) awaitManager(ctx context.Context, t *machine) error {
 	u.step(t, "waiting until everything works")
 	problem := ""
 	return u.await(ctx, t, healthTimeout, func(ctx context.Context) (string, error) {
@@ -454,7 +450,7 @@ func (u *upgrade) awaitManager(ctx context.Context, t *upgradeTarget) error {
 			case m.GetId() == t.manager.GetId() && m.GetVersion() != software.ProgramVersion(u.version):
 				return "its manager still runs version " + version.Display(m.GetVersion()) + ": restart warren-manager there if it was not restarted", nil
 			case !m.GetReachable() && !m.GetLeader():
-				return "manager " + managerName(m) + " cannot be reached", nil
+				return "manager " + view.ManagerName(m) + " cannot be reached", nil
 			case m.GetId() == t.manager.GetId():
 				t.manager, problem = m, ""
 			}
@@ -465,7 +461,7 @@ func (u *upgrade) awaitManager(ctx context.Context, t *upgradeTarget) error {
 
 // await calls the function `look` until it returns no problem. Errors of the connection are ignored,
 // because managers restart during an upgrade.
-func (u *upgrade) await(ctx context.Context, t *upgradeTarget, atMost time.Duration, look func(context.Context) (string, error)) error {
+func (u *upgrade) await(ctx context.Context, t *machine, atMost time.Duration, look func(context.Context) (string, error)) error {
 	limit := time.NewTimer(atMost)
 	defer limit.Stop()
 	ticker := time.NewTicker(lookAgain)

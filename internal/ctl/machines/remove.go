@@ -1,4 +1,4 @@
-package command
+package machines
 
 import (
 	"context"
@@ -7,34 +7,26 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/ctl/machines"
 	"github.com/cuemby/warren/internal/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// MachineRm is the command `machine rm`.
-type MachineRm struct {
-	overSSH
-	Deadline    *time.Duration `help:"After this time, stop the tasks that are left on the machines, even without replacements. Default: never." placeholder:"DURATION"`
-	MoveVolumes bool           `help:"First move the data of volumes to other nodes, so that the tasks that need it can follow."`
-	Force       bool           `short:"f" help:"Stop all tasks now, and leave even if only these machines have the data of a volume, or if the other managers lose their quorum."`
-	Timeout     *time.Duration `help:"Stop waiting for the tasks after this time; 0 for no limit. Default: no limit on a terminal, otherwise 10m in which no task leaves a machine." placeholder:"DURATION"`
+// Removal contains the arguments of `machine rm`.
+type Removal struct {
+	Machines                   []string       // targets of ssh, or names of nodes
+	Deadline                   *time.Duration // of the drain; nil for none
+	DryRun, MoveVolumes, Force bool
+	// Drain moves the tasks away from the nodes with these ids, and waits until none is left.
+	Drain func(ctx context.Context, nodes []string, deadline *time.Duration) error
 }
 
-// Help returns the text below the usage line.
-func (MachineRm) Help() string {
-	return "Moves the tasks to other nodes, as `warrenctl node drain` does, and shows what it waits for. Then the machines leave the cluster, and Warren's packages are removed. " +
-		"The command shows what stays on the machines: it deletes no volumes, and does not remove containerd. If something fails, run the command again: it continues.\n\n" +
-		"You can also name nodes. If a machine no longer exists, use `warrenctl node rm`, and for a manager `warrenctl manager rm`.\n\nExample:\n\n    warrenctl machine rm root@m4"
-}
-
-// Run runs the command.
-func (c *MachineRm) Run(ctx context.Context, s *Session) error {
+// Run removes the machines from the cluster, and Warren's packages from the machines.
+func (c *Removal) Run(ctx context.Context, s *Session) error {
 	cluster, err := s.Client.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
 	if err != nil {
 		return err
 	}
-	if err := s.requireAdmin(ctx, "remove machines"); err != nil {
+	if err := s.RequireAdmin(ctx, "remove machines"); err != nil {
 		return err
 	}
 	nodes, err := s.ListNodes(ctx)
@@ -44,7 +36,7 @@ func (c *MachineRm) Run(ctx context.Context, s *Session) error {
 	for i, target := range c.Machines {
 		c.Machines[i] = findNode(ctx, target, nodes)
 	}
-	group, err := c.connect(ctx, s)
+	group, err := s.open(ctx, c.Machines, c.DryRun)
 	if err != nil {
 		return fmt.Errorf("%w; if the machine no longer exists, run `warrenctl node rm` instead, and for a manager also `warrenctl manager rm`", err)
 	}
@@ -53,7 +45,7 @@ func (c *MachineRm) Run(ctx context.Context, s *Session) error {
 		return err
 	}
 	if lastIngress(nodesOf(group.Machines, nodes), nodes) {
-		s.warn([]string{"no node with warren-ingress stays, so routes stop working: `warrenctl machine add --ingress` installs it on another node"})
+		s.Warn("no node with warren-ingress stays, so routes stop working: `warrenctl machine add --ingress` installs it on another node")
 	}
 	if err := c.drain(ctx, s, nodes, group); err != nil {
 		return err
@@ -64,13 +56,13 @@ func (c *MachineRm) Run(ctx context.Context, s *Session) error {
 	if c.DryRun {
 		return group.printPlan(s)
 	}
-	return forEach(group.Machines, func(m *machines.Machine) error {
+	return inTurn(group.Machines, func(m *Machine) error {
 		left, err := m.Left(ctx)
 		if err != nil {
 			return err
 		}
 		s.Err.Printf("%s", left)
-		return s.print(m.Hostname)
+		return s.Out.Println(m.Hostname)
 	})
 }
 
@@ -80,8 +72,8 @@ func findNode(ctx context.Context, target string, nodes []*warrenv1.NodeEntry) s
 	at := strings.LastIndexByte(target, '@') + 1
 	for _, e := range nodes {
 		facts := e.GetNode().GetFacts()
-		reachable := len(facts.GetAddresses()) > 0 && machines.IsPlainHost(facts.GetAddresses()[0])
-		if facts.GetHostname() == target[at:] && reachable && !machines.Finds(ctx, target) {
+		reachable := len(facts.GetAddresses()) > 0 && IsPlainHost(facts.GetAddresses()[0])
+		if facts.GetHostname() == target[at:] && reachable && !Finds(ctx, target) {
 			return target[:at] + facts.GetAddresses()[0]
 		}
 	}
@@ -89,7 +81,7 @@ func findNode(ctx context.Context, target string, nodes []*warrenv1.NodeEntry) s
 }
 
 // check returns an error if the machines cannot leave, before anything has changed.
-func (c *MachineRm) check(ctx context.Context, s *Session, cluster *warrenv1.GetClusterResponse, nodes []*warrenv1.NodeEntry, group []*machines.Machine) error {
+func (c *Removal) check(ctx context.Context, s *Session, cluster *warrenv1.GetClusterResponse, nodes []*warrenv1.NodeEntry, group []*Machine) error {
 	var problems []string
 	managers := len(cluster.GetManagers())
 	for _, m := range group {
@@ -143,9 +135,9 @@ func storedOn(node *warrenv1.Node, volumes []*warrenv1.VolumeEntry) (names []str
 }
 
 // nodesOf returns the nodes that are these machines.
-func nodesOf(group []*machines.Machine, nodes []*warrenv1.NodeEntry) (found []*warrenv1.Node) {
+func nodesOf(group []*Machine, nodes []*warrenv1.NodeEntry) (found []*warrenv1.Node) {
 	for _, e := range nodes {
-		if slices.ContainsFunc(group, func(m *machines.Machine) bool {
+		if slices.ContainsFunc(group, func(m *Machine) bool {
 			return m.Agent != nil && m.Agent.Name == e.GetNode().GetMeta().GetId()
 		}) {
 			found = append(found, e.GetNode())
@@ -155,7 +147,7 @@ func nodesOf(group []*machines.Machine, nodes []*warrenv1.NodeEntry) (found []*w
 }
 
 // drain moves the tasks to other nodes.
-func (c *MachineRm) drain(ctx context.Context, s *Session, nodes []*warrenv1.NodeEntry, group *remote) error {
+func (c *Removal) drain(ctx context.Context, s *Session, nodes []*warrenv1.NodeEntry, group *remote) error {
 	var refs, hostnames []string
 	for _, n := range nodesOf(group.Machines, nodes) {
 		refs, hostnames = append(refs, n.GetMeta().GetId()), append(hostnames, n.GetFacts().GetHostname())
@@ -177,23 +169,14 @@ func (c *MachineRm) drain(ctx context.Context, s *Session, nodes []*warrenv1.Nod
 		group.plan.Here("move the tasks to other nodes", strings.Join(append(words, hostnames...), " "))
 		return nil
 	}
-	if c.MoveVolumes {
-		if err := s.moveVolumes(ctx, refs); err != nil {
-			return err
-		}
-	}
-	err := (&emptying{Nodes: refs, Timeout: c.Timeout}).drain(ctx, s, c.Deadline, func(string) error { return nil })
-	if err != nil {
-		return fmt.Errorf("%w; to remove the machine although tasks are left, give --deadline or --force", err)
-	}
-	return nil
+	return c.Drain(ctx, refs, c.Deadline)
 }
 
 // remove lets the machines leave the cluster, and removes the packages. Managers leave one after
 // another, because the others must keep their quorum.
-func (c *MachineRm) remove(ctx context.Context, s *Session, group *remote) error {
+func (c *Removal) remove(ctx context.Context, s *Session, group *remote) error {
 	defer group.begin(s)()
-	remove := func(m *machines.Machine) error {
+	remove := func(m *Machine) error {
 		// After --move-volumes, only data of global services is left, which other nodes have too.
 		err := m.Leave(ctx, c.Force || c.MoveVolumes, c.Force)
 		if err == nil {
@@ -204,7 +187,7 @@ func (c *MachineRm) remove(ctx context.Context, s *Session, group *remote) error
 		}
 		return err
 	}
-	isManager := func(m *machines.Machine) bool { return m.Manager != nil }
+	isManager := func(m *Machine) bool { return m.Manager != nil }
 	if err := group.each(slices.DeleteFunc(slices.Clone(group.Machines), isManager), remove); err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package command
+package upgrade
 
 import (
 	"context"
@@ -32,9 +32,9 @@ func (u *upgrade) nodes(ctx context.Context) error {
 		}
 		tasks[node][e.GetTask().GetServiceId()]++
 	}
-	waiting := slices.DeleteFunc(slices.Clone(u.targets), func(t *upgradeTarget) bool { return len(u.packagesOf(t, false)) == 0 })
+	waiting := slices.DeleteFunc(slices.Clone(u.targets), func(t *machine) bool { return len(u.packagesOf(t, false)) == 0 })
 	type result struct {
-		*upgradeTarget
+		*machine
 		err error
 	}
 	ended := make(chan result)
@@ -69,7 +69,7 @@ func (u *upgrade) nodes(ctx context.Context) error {
 }
 
 // upgradeNode upgrades a node, and waits until everything that ran on it before runs again.
-func (u *upgrade) upgradeNode(ctx context.Context, t *upgradeTarget) error {
+func (u *upgrade) upgradeNode(ctx context.Context, t *machine) error {
 	id := t.node.GetMeta().GetId()
 	var before []*warrenv1.TaskEntry
 	if t.node != nil {
@@ -92,7 +92,7 @@ func (u *upgrade) upgradeNode(ctx context.Context, t *upgradeTarget) error {
 
 // awaitNode waits until a node is ready with the new version, and the tasks that ran on it before
 // run again.
-func (u *upgrade) awaitNode(ctx context.Context, t *upgradeTarget, before []*warrenv1.TaskEntry) error {
+func (u *upgrade) awaitNode(ctx context.Context, t *machine, before []*warrenv1.TaskEntry) error {
 	u.step(t, "waiting until everything works")
 	id, stuck := t.node.GetMeta().GetId(), "" // a task that does not work
 	err := u.await(ctx, t, healthTimeout, func(ctx context.Context) (string, error) {
@@ -142,7 +142,7 @@ func brokenTask(before, now []*warrenv1.TaskEntry) string {
 }
 
 // explain keeps what `why` prints about the task, or about the node if no task is given.
-func (u *upgrade) explain(ctx context.Context, t *upgradeTarget, task string) {
+func (u *upgrade) explain(ctx context.Context, t *machine, task string) {
 	ask := &warrenv1.ExplainRequest{Object: warrenv1.EventObject_EVENT_OBJECT_NODE, Ref: t.node.GetMeta().GetId()}
 	if task != "" {
 		ask = &warrenv1.ExplainRequest{Object: warrenv1.EventObject_EVENT_OBJECT_TASK, Ref: task}

@@ -1,4 +1,4 @@
-package command
+package machines
 
 import (
 	"context"
@@ -7,36 +7,29 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/cuemby/warren/internal/ctl/machines"
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// MachineAdd is the command `machine add`.
-type MachineAdd struct {
-	overSSH
-	machines.Source
-	Manager bool `help:"Also make the machines managers."`
-	Ingress bool `help:"Also install warren-ingress, which receives web requests."`
-}
-
-// Help returns the text below the usage line.
-func (MachineAdd) Help() string {
-	return "A machine that belongs to the cluster gets only what it lacks. If something fails, run the command again: it continues.\n\n" +
-		"Examples:\n\n    warrenctl machine add root@m4\n    warrenctl machine add --ingress root@m1 root@m2"
-}
-
 // tokenLife limits how long the token for a machine is valid, if the machine fails to join.
 const tokenLife = time.Hour
 
-// Run runs the command.
-func (c *MachineAdd) Run(ctx context.Context, s *Session) error {
+// Addition contains the arguments of `machine add`.
+type Addition struct {
+	Machines         []string // targets of ssh
+	DryRun           bool
+	Source           Source
+	Manager, Ingress bool // what the machines run besides an agent
+}
+
+// Run installs Warren on the machines, and adds them to the cluster.
+func (c *Addition) Run(ctx context.Context, s *Session) error {
 	res, err := s.Client.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
 	if err != nil {
 		return err
 	}
-	if err := s.requireAdmin(ctx, "add machines"); err != nil {
+	if err := s.RequireAdmin(ctx, "add machines"); err != nil {
 		return err
 	}
 	network := res.GetCluster().GetSpec().GetNetwork()
@@ -44,18 +37,18 @@ func (c *MachineAdd) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	from, err := openSupply(ctx, c.Source, version.Version)
+	from, err := OpenSupply(ctx, c.Source, version.Version)
 	if err != nil {
 		return err
 	}
-	defer from.close()
-	group, err := c.connect(ctx, s)
+	defer from.Close()
+	group, err := s.open(ctx, c.Machines, c.DryRun)
 	if err != nil {
 		return err
 	}
 	defer group.Close()
-	wanted := func(*machines.Machine) []string { return packagesFor(c.Manager, c.Ingress) }
-	err = group.refuse(s, machines.Wishes{
+	wanted := func(*Machine) []string { return packagesFor(c.Manager, c.Ingress) }
+	err = group.refuse(s, Wishes{
 		Packages: wanted, Ranges: ranges, Cluster: res.GetCluster().GetMeta().GetId(), WireguardPort: network.GetWireguardPort(),
 	})
 	if err != nil {
@@ -64,23 +57,23 @@ func (c *MachineAdd) Run(ctx context.Context, s *Session) error {
 	if err := from.prepare(s, res, group.Machines, wanted); err != nil {
 		return err
 	}
-	if err := c.add(ctx, s, group, res.GetManagers(), func(m *machines.Machine) error { return m.Install(ctx, from.packages, wanted(m)) }); err != nil {
+	if err := c.add(ctx, s, group, res.GetManagers(), func(m *Machine) error { return m.Install(ctx, from.Packages, wanted(m)) }); err != nil {
 		return err
 	}
-	from.remember(ctx, s, res.GetCluster().GetSpec(), group.plan, sshTargets(group.Machines))
+	from.Remember(ctx, s, res.GetCluster().GetSpec(), group.plan, SSHTargets(group.Machines))
 	if c.DryRun {
 		return group.printPlan(s)
 	}
-	return forEach(group.Machines, func(m *machines.Machine) error { return s.print(m.Hostname) })
+	return inTurn(group.Machines, func(m *Machine) error { return s.Out.Println(m.Hostname) })
 }
 
 // add installs the packages, and lets the machines join.
-func (c *MachineAdd) add(ctx context.Context, s *Session, group *remote, managers []*warrenv1.Manager, install func(*machines.Machine) error) error {
+func (c *Addition) add(ctx context.Context, s *Session, group *remote, managers []*warrenv1.Manager, install func(*Machine) error) error {
 	defer group.begin(s)()
 	if err := group.each(group.Machines, install); err != nil {
 		return err
 	}
-	join := func(m *machines.Machine) error { return c.join(ctx, s, group, managers, m) }
+	join := func(m *Machine) error { return c.join(ctx, s, group, managers, m) }
 	if !c.Manager {
 		return group.each(group.Machines, join)
 	}
@@ -94,7 +87,7 @@ func (c *MachineAdd) add(ctx context.Context, s *Session, group *remote, manager
 	return nil
 }
 
-func (c *MachineAdd) join(ctx context.Context, s *Session, group *remote, managers []*warrenv1.Manager, m *machines.Machine) error {
+func (c *Addition) join(ctx context.Context, s *Session, group *remote, managers []*warrenv1.Manager, m *Machine) error {
 	if manager := c.Manager && m.Manager == nil; manager || m.Agent == nil {
 		token, err := c.token(ctx, s, group.plan, managers, manager)
 		if err != nil {
@@ -115,25 +108,25 @@ func (c *MachineAdd) join(ctx context.Context, s *Session, group *remote, manage
 
 // token returns a new join token for one machine. In a dry run, it adds the command that prints one
 // to the plan.
-func (c *MachineAdd) token(ctx context.Context, s *Session, plan *machines.Plan, managers []*warrenv1.Manager, manager bool) (*machines.Token, error) {
+func (c *Addition) token(ctx context.Context, s *Session, plan *Plan, managers []*warrenv1.Manager, manager bool) (*Token, error) {
 	role, name := warrenv1.Role_ROLE_AGENT, "worker"
 	if manager {
 		role, name = warrenv1.Role_ROLE_MANAGER, "manager"
 	}
 	if plan != nil {
 		plan.Here("print a join token, with which one machine can join within an hour", "warrenctl cluster join-token --once --ttl 1h --quiet "+name)
-		token := &machines.Token{}
+		token := &Token{}
 		for _, m := range managers {
 			token.Managers = append(token.Managers, m.GetAddr())
 		}
 		return token, nil
 	}
 	created, err := s.Members.CreateJoinToken(ctx, &warrenv1.CreateJoinTokenRequest{Role: role, Ttl: durationpb.New(tokenLife)})
-	return &machines.Token{Token: created.GetToken(), Managers: created.GetManagers()}, err
+	return &Token{Token: created.GetToken(), Managers: created.GetManagers()}, err
 }
 
 // mark lets the node have the keys of routes, if only marked nodes have them.
-func (c *MachineAdd) mark(ctx context.Context, s *Session, plan *machines.Plan, node string) error {
+func (c *Addition) mark(ctx context.Context, s *Session, plan *Plan, node string) error {
 	nodes, err := s.Nodes.ListNodes(ctx, &warrenv1.ListNodesRequest{})
 	if err != nil {
 		return err

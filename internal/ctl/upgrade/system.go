@@ -1,4 +1,4 @@
-package command
+package upgrade
 
 import (
 	"context"
@@ -43,7 +43,7 @@ func (u *upgrade) system(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	targets := slices.DeleteFunc(slices.Clone(u.targets), func(t *upgradeTarget) bool { return t.manager != nil })
+	targets := slices.DeleteFunc(slices.Clone(u.targets), func(t *machine) bool { return t.manager != nil })
 	for _, t := range u.targets { // the leader has changed during the upgrade
 		if i := slices.IndexFunc(res.GetManagers(), func(m *warrenv1.Manager) bool { return m.GetId() == t.manager.GetId() }); i >= 0 {
 			t.manager = res.GetManagers()[i]
@@ -74,14 +74,14 @@ func (u *upgrade) system(ctx context.Context) error {
 }
 
 // isHere reports whether this command runs on the machine, and would end with it.
-func (u *upgrade) isHere(t *upgradeTarget) bool {
+func (u *upgrade) isHere(t *machine) bool {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	return err == nil && string(boot) == t.software.GetBootId()+"\n"
 }
 
 // restart restarts a machine, and waits until everything works. Before, it drains the node if this helps one
 // of its services.
-func (u *upgrade) restart(ctx context.Context, t *upgradeTarget) (err error) {
+func (u *upgrade) restart(ctx context.Context, t *machine) (err error) {
 	if t.node == nil {
 		return u.reboot(ctx, t)
 	}
@@ -101,7 +101,11 @@ func (u *upgrade) restart(ctx context.Context, t *upgradeTarget) (err error) {
 	limit := drainTimeout
 	was := t.node.GetSpec().GetAvailability()
 	set := func(ctx context.Context, availability warrenv1.NodeAvailability, within *time.Duration) (*warrenv1.Node, error) {
-		return u.writeNode(ctx, id, within, func(spec *warrenv1.NodeSpec) { spec.Availability, spec.DrainDeadline = availability, nil })
+		res, err := u.ChangeNode(ctx, id, within, func(spec *warrenv1.NodeSpec) {
+			spec.Availability, spec.DrainDeadline = availability, nil
+		})
+		u.Warn(res.GetWarnings()...)
+		return res.GetNode(), err
 	}
 	running, err := u.servicesOf(ctx, before)
 	if err != nil {
@@ -164,8 +168,8 @@ func (u *upgrade) servicesOf(ctx context.Context, tasks []*warrenv1.TaskEntry) (
 
 // canMove reports whether another node can take over one of the tasks, so that a drain before the
 // restart avoids an interruption.
-func (u *upgrade) canMove(t *upgradeTarget, tasks []*warrenv1.TaskEntry) bool {
-	if !slices.ContainsFunc(u.targets, func(other *upgradeTarget) bool {
+func (u *upgrade) canMove(t *machine, tasks []*warrenv1.TaskEntry) bool {
+	if !slices.ContainsFunc(u.targets, func(other *machine) bool {
 		return other != t && other.node != nil && other.node.GetSpec().GetAvailability() <= warrenv1.NodeAvailability_NODE_AVAILABILITY_ACTIVE
 	}) {
 		return false
@@ -179,7 +183,7 @@ func (u *upgrade) canMove(t *upgradeTarget, tasks []*warrenv1.TaskEntry) bool {
 }
 
 // reboot restarts the machine, and waits until its daemons work again.
-func (u *upgrade) reboot(ctx context.Context, t *upgradeTarget) error {
+func (u *upgrade) reboot(ctx context.Context, t *machine) error {
 	u.step(t, "restarting, because "+t.software.GetRestartReason())
 	boot := t.software.GetBootId()
 	call := func(ctx context.Context, step warrenv1.UpgradeStep) (*warrenv1.NodeSoftware, error) {
