@@ -26,7 +26,7 @@ var programs = []string{"internal/manager", "internal/agent", "internal/ctl", "i
 // module, and the value lists these packages. This keeps code that is difficult to get right in one
 // place.
 var guarded = map[string][]string{
-	"github.com/containerd/containerd": {"internal/agent/runtime", "internal/registries", "test/"},
+	"github.com/containerd/containerd": {"internal/agent/runtime", "internal/agent/images", "internal/registries", "test/"},
 	"github.com/hashicorp/raft":        {"internal/manager/consensus", "internal/manager/state", "internal/manager/rafttransport", "test/bench"},
 	"github.com/cilium/statedb":        {"internal/manager/state"},
 	"github.com/alecthomas/kong":       {"cmd/warrenctl", "internal/ctl", "packaging/document", "internal/daemonflags"},

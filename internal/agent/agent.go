@@ -17,6 +17,7 @@ import (
 	"github.com/cuemby/warren/internal/agent/exec"
 	"github.com/cuemby/warren/internal/agent/facts"
 	"github.com/cuemby/warren/internal/agent/fdstore"
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/imageshare"
 	"github.com/cuemby/warren/internal/agent/ingress"
 	"github.com/cuemby/warren/internal/agent/logforward"
@@ -343,14 +344,14 @@ func (a *agent) start(ctx context.Context) (err error) {
 	})
 	a.opened.run(ctx, a.facts.WatchDisks)
 	a.opened.run(ctx, func(ctx context.Context) { a.facts.WatchRuntime(ctx, a.runtime.Ping) })
-	a.opened.run(ctx, a.runtime.WatchImages)
-	a.opened.run(ctx, func(ctx context.Context) { a.share.Serve(ctx, a.runtime, a.network) })
+	a.opened.run(ctx, a.runtime.Images.WatchImages)
+	a.opened.run(ctx, func(ctx context.Context) { a.share.Serve(ctx, a.runtime.Images, a.network) })
 	a.opened.run(ctx, func(ctx context.Context) {
 		if err := a.devices.Watch(ctx, a.facts.Recheck); err != nil {
 			a.Logger.Warn("changes of the machine's devices are not reported until the next session", "error", err)
 		}
 	})
-	a.copies = storage.NewCopies(a.runtime, a.tasks.Tasks, a.Logger)
+	a.copies = storage.NewCopies(a.runtime.Images, a.tasks.Tasks, a.Logger)
 	a.inside = inside{
 		Meter: usage.New(usage.Sources{
 			Tasks: a.tasks.Tasks, Container: a.runtime.Usage, Disk: a.facts.DiskUsage,
@@ -358,7 +359,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 		}),
 		facts: a.facts,
 		Keeper: storage.New(storage.Options{
-			Engine: a.runtime, Tasks: a.tasks.Tasks, Kept: a.copies.Keeps, Retention: a.ImageRetention,
+			Engine: a.runtime.Images, Tasks: a.tasks.Tasks, Kept: a.copies.Keeps, Retention: a.ImageRetention,
 			DataDir: a.DataDir, OutputDir: a.outputDir(), VolumeDir: a.volumes.Dir(), NamedVolumeDir: a.volumes.NamedDir(), Output: a.output, Logger: a.Logger,
 		}),
 	}
@@ -426,10 +427,10 @@ func (a *agent) session(ctx context.Context, mine *pki.Credentials, onChange fun
 		Network:      a.network,
 		Resources:    a.inside,
 		Volumes:      a.volumes,
-		Images:       images{a.runtime, a.copies},
+		Images:       nodeImages{a.runtime.Images, a.copies},
 		VolumeFiles:  transfer.Transfer{Store: a.volumes, Tasks: a.tasks},
 		Exec:         &exec.Server{Runtime: a.runtime, Tasks: a.tasks.Tasks, Claim: a.tasks.Claim, Dial: a.prober.Dial},
-		Pushes:       &pushes.Server{Runtime: a.runtime},
+		Pushes:       &pushes.Server{Images: a.runtime.Images},
 		Upgrades:     upgrade.New(ctx, filepath.Join(a.RunDir, "upgrade"), upgrade.ManagerSocket),
 		Logins:       &a.logins,
 		SharedFiles:  &a.shared,
@@ -485,9 +486,9 @@ func Disconnect(ctx context.Context, c Config) (err error) {
 	return nil
 }
 
-// images implements session.Images.
-type images struct {
-	*runtime.Runtime
+// nodeImages implements session.Images.
+type nodeImages struct {
+	*images.Store
 	*storage.Copies
 }
 

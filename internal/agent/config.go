@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/logs"
 	"github.com/cuemby/warren/internal/agent/membership"
 	"github.com/cuemby/warren/internal/agent/overlay"
@@ -76,16 +77,14 @@ type Config struct {
 
 func (c Config) runtime(output *logs.Store) runtime.Options {
 	return runtime.Options{
-		Address:      c.ContainerdAddress,
-		Namespace:    c.ContainerdNamespace,
-		Snapshotter:  c.Snapshotter,
-		StateDir:     c.RunDir,
+		Options: images.Options{
+			Address: c.ContainerdAddress, Namespace: c.ContainerdNamespace, Snapshotter: c.Snapshotter,
+			StateDir: c.RunDir, Registries: c.Registries, Logger: c.Logger,
+		},
 		CgroupParent: c.CgroupParent,
-		Registries:   c.Registries,
 		Logs:         output,
 		Hidden:       c.hiddenFolders(),
 		Shown:        []string{filepath.Join(c.DataDir, "logs"), filepath.Join(c.DataDir, "volumes")},
-		Logger:       c.Logger,
 	}
 }
 

@@ -26,10 +26,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/imageshare"
-	"github.com/cuemby/warren/internal/agent/logs"
-	"github.com/cuemby/warren/internal/agent/runtime"
-	"github.com/cuemby/warren/internal/agent/volumes"
 	"github.com/cuemby/warren/internal/manager/imagesources"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
@@ -47,7 +45,7 @@ const (
 )
 
 // measureImage measures how long it takes until 50 nodes have an image, compared with one node. The
-// registry's upload rate is the limit. The nodes are agents' runtimes in this process, with their own
+// registry's upload rate is the limit. The nodes are agents' image stores in this process, with their own
 // containerd namespaces and addresses, and the leader's choice of sources. They use TLS, but not
 // WireGuard, and do not unpack the layers.
 func measureImage(ctx context.Context, b *bench) (err error) {
@@ -106,7 +104,7 @@ type imageLab struct {
 	sources  *imagesources.Sources
 	ca       *pki.CA
 	port     uint16
-	nodes    []*runtime.Runtime
+	nodes    []*images.Store
 	serving  sync.WaitGroup
 	stop     context.CancelFunc
 }
@@ -192,17 +190,8 @@ func (l *imageLab) addNode(ctx context.Context, i int) error {
 		Managers: nodeCalls{l, nodeName(i)}, Credentials: pki.NewHolder(credentials), Port: l.port, Logger: logger,
 	})
 	dir := filepath.Join(l.host.dir, nodeName(i))
-	output, err := logs.Open(filepath.Join(dir, "logs"))
-	if err != nil {
-		return err
-	}
-	volumes, err := volumes.Open(filepath.Join(dir, "volumes"))
-	if err != nil {
-		return err
-	}
-	node, err := runtime.Open(ctx, runtime.Options{
-		Address: l.host.address(), Namespace: nodeName(i), StateDir: filepath.Join(dir, "state"), CgroupParent: "/warren-bench-image",
-		Logs: output, Volumes: volumes, Share: share, Logger: logger,
+	node, err := images.Open(ctx, images.Options{
+		Address: l.host.address(), Namespace: nodeName(i), StateDir: filepath.Join(dir, "state"), Share: share, Logger: logger,
 	})
 	if err != nil {
 		return err

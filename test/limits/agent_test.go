@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cuemby/warren/internal/agent/runtime/pull"
+	"github.com/cuemby/warren/internal/agent/images/pull"
 	"github.com/cuemby/warren/internal/agent/secrets"
 	"github.com/cuemby/warren/internal/agent/volumes/archive"
 	"github.com/cuemby/warren/internal/filecopy"

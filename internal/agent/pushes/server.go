@@ -9,7 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/opencontainers/go-digest"
 
-	"github.com/cuemby/warren/internal/agent/runtime"
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -26,12 +26,12 @@ type Stream interface {
 
 // Server serves the streams with blobs.
 type Server struct {
-	Runtime *runtime.Runtime
+	Images *images.Store
 }
 
 // Check sends which of the blobs this node has.
 func (s *Server) Check(ctx context.Context, p *warrenv1.CheckBlobsPurpose, stream Stream) error {
-	found, err := s.Runtime.HoldBlobs(ctx, p.GetDigests())
+	found, err := s.Images.HoldBlobs(ctx, p.GetDigests())
 	if err != nil {
 		return err
 	}
@@ -40,7 +40,7 @@ func (s *Server) Check(ctx context.Context, p *warrenv1.CheckBlobsPurpose, strea
 
 // Read sends a blob, or a part of it.
 func (s *Server) Read(ctx context.Context, p *warrenv1.ReadBlobPurpose, stream Stream) error {
-	blob, whole, err := s.Runtime.OpenBlob(ctx, p.GetDigest())
+	blob, whole, err := s.Images.OpenBlob(ctx, p.GetDigest())
 	if errdefs.IsNotFound(err) {
 		return send(stream, &warrenv1.BlobData{Missing: true, Done: true})
 	}
@@ -84,13 +84,13 @@ func send(stream Stream, m *warrenv1.BlobData) error {
 func (s *Server) Write(ctx context.Context, p *warrenv1.WriteBlobPurpose, stream Stream) error {
 	switch {
 	case p.GetCancel():
-		if err := s.Runtime.DeleteUpload(ctx, p.GetUpload()); err != nil {
+		if err := s.Images.DeleteUpload(ctx, p.GetUpload()); err != nil {
 			return err
 		}
 		return send(stream, &warrenv1.BlobData{Done: true})
 	case p.GetOffsetOnly():
-		offset, err := s.Runtime.UploadOffset(ctx, p.GetUpload())
-		if errors.Is(err, runtime.ErrUploadBusy) {
+		offset, err := s.Images.UploadOffset(ctx, p.GetUpload())
+		if errors.Is(err, images.ErrUploadBusy) {
 			return send(stream, &warrenv1.BlobData{Busy: true, Done: true})
 		}
 		if err != nil {
@@ -98,15 +98,15 @@ func (s *Server) Write(ctx context.Context, p *warrenv1.WriteBlobPurpose, stream
 		}
 		return send(stream, &warrenv1.BlobData{Offset: uint64(offset), Done: true})
 	}
-	pending, err := s.Runtime.PendingPushes(ctx)
+	pending, err := s.Images.PendingPushes(ctx)
 	if err != nil {
 		return err
 	}
-	if err := s.Runtime.CheckPushRoom(ctx, p.GetSizeBytes()); err != nil {
+	if err := s.Images.CheckPushRoom(ctx, p.GetSizeBytes()); err != nil {
 		return refuse(stream, 0, err)
 	}
-	upload, ctx, err := s.Runtime.OpenUpload(ctx, p.GetUpload())
-	if errors.Is(err, runtime.ErrUploadBusy) {
+	upload, ctx, err := s.Images.OpenUpload(ctx, p.GetUpload())
+	if errors.Is(err, images.ErrUploadBusy) {
 		return send(stream, &warrenv1.BlobData{Busy: true, Done: true})
 	}
 	if err != nil {
@@ -140,7 +140,7 @@ func (s *Server) Write(ctx context.Context, p *warrenv1.WriteBlobPurpose, stream
 
 // refuse reports that the node has no room for an upload. It returns other errors.
 func refuse(stream Stream, offset int64, err error) error {
-	if _, full := errors.AsType[*runtime.NoRoomError](err); full || reason.IsDiskFull(err.Error()) {
+	if _, full := errors.AsType[*images.NoRoomError](err); full || reason.IsDiskFull(err.Error()) {
 		return send(stream, &warrenv1.BlobData{Offset: uint64(offset), Full: explain(err).Error(), Done: true})
 	}
 	return err
@@ -148,7 +148,7 @@ func refuse(stream Stream, offset int64, err error) error {
 
 // Store stores a manifest.
 func (s *Server) Store(ctx context.Context, p *warrenv1.StoreManifestPurpose, stream Stream) error {
-	result, err := s.Runtime.StoreManifest(ctx, p)
+	result, err := s.Images.StoreManifest(ctx, p)
 	if err != nil {
 		return explain(err)
 	}

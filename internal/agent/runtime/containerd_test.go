@@ -1,101 +1,26 @@
 package runtime
 
 import (
-	"archive/tar"
-	"bytes"
 	"context"
 	"crypto/rand"
 	"fmt"
-	"io"
-	"log"
 	"log/slog"
-	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 
-	"github.com/google/go-containerregistry/pkg/name"
-	"github.com/google/go-containerregistry/pkg/registry"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
-	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
-	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/logs"
 	"github.com/cuemby/warren/internal/agent/volumes"
 	"github.com/cuemby/warren/internal/agent/workload"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
-
-// daemon is a containerd for the tests only, with its own folders and socket.
-type daemon struct {
-	dir     string
-	address string
-
-	mu      sync.Mutex
-	process *exec.Cmd
-}
-
-func startDaemon(dir string) (*daemon, error) {
-	d := &daemon{dir: dir, address: filepath.Join(dir, "containerd.sock")}
-	config := fmt.Sprintf(`version = 2
-root = %q
-state = %q
-disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.snapshotter.v1.btrfs", "io.containerd.snapshotter.v1.zfs",
-  "io.containerd.snapshotter.v1.devmapper", "io.containerd.snapshotter.v1.aufs", "io.containerd.internal.v1.opt"]
-[grpc]
-  address = %q
-`, filepath.Join(dir, "root"), filepath.Join(dir, "state"), d.address)
-	if err := os.WriteFile(filepath.Join(dir, "config.toml"), []byte(config), 0o600); err != nil {
-		return nil, err
-	}
-	return d, d.start()
-}
-
-func (d *daemon) start() error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.process = exec.Command("containerd", "--config", filepath.Join(d.dir, "config.toml"))
-	output, err := os.OpenFile(filepath.Join(d.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	defer output.Close()
-	d.process.Stderr = output
-	d.process.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	return d.process.Start()
-}
-
-// kill kills containerd, to simulate a crash.
-func (d *daemon) kill() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.process.Process.Kill()
-	d.process.Wait()
-}
-
-// lab has what all tests of this package share: containerd, a registry, and an image with the test
-// program testdata/actor.
-type lab struct {
-	*daemon
-	registry string // host:port
-	actor    string // path of the program in the image
-	image    v1.Image
-}
-
-var shared struct {
-	once sync.Once
-	lab  *lab
-	err  error
-	dir  string
-	web  *httptest.Server
-}
 
 func TestMain(m *testing.M) {
 	if os.Getenv(inheritVariable) != "" {
@@ -106,17 +31,10 @@ func TestMain(m *testing.M) {
 		os.Exit(volumes.Help(os.Stdin, os.Stdout))
 	}
 	code := m.Run()
-	if shared.lab != nil {
-		shared.lab.kill()
-	}
-	if shared.web != nil {
-		shared.web.Close()
-	}
-	if shared.dir != "" {
-		os.RemoveAll(shared.dir)
+	if dir := containerdlab.Stop(); dir != "" {
 		// Remove the folders that the containers have left: their control groups, and the folders
 		// in which runc stored their state. All these folders are empty now.
-		for _, pattern := range []string{"/sys/fs/cgroup" + cgroupParent(shared.dir), "/sys/fs/cgroup/*" + cgroupParent(shared.dir), "/run/containerd/runc/" + namespacePrefix(shared.dir) + "*"} {
+		for _, pattern := range []string{"/sys/fs/cgroup" + cgroupParent(dir), "/sys/fs/cgroup/*" + cgroupParent(dir), "/run/containerd/runc/" + namespacePrefix(dir) + "*"} {
 			left, _ := filepath.Glob(pattern) // the patterns are valid
 			for _, dir := range left {
 				os.Remove(dir)
@@ -130,92 +48,11 @@ func cgroupParent(dir string) string { return "/warren-test-" + filepath.Base(di
 
 func namespacePrefix(dir string) string { return "warren-" + filepath.Base(dir) + "-" }
 
-// startLab returns the lab. The first call starts containerd and a registry with the image test:1.
-// startLab skips the test if the test does not run as root or if containerd is not installed.
-func startLab(t testing.TB) *lab {
-	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("needs root: it runs containers")
-	}
-	for _, program := range []string{"containerd", "runc", "containerd-shim-runc-v2"} {
-		if _, err := exec.LookPath(program); err != nil {
-			t.Skip("needs containerd and runc: ", err)
-		}
-	}
-	shared.once.Do(func() { shared.lab, shared.err = newLab() })
-	if shared.err != nil {
-		t.Fatal(shared.err)
-	}
-	return shared.lab
-}
-
-func newLab() (*lab, error) {
-	// Use a short path, because the path of a socket can have at most 108 bytes.
-	dir, err := os.MkdirTemp("", "wrt")
-	if err != nil {
-		return nil, err
-	}
-	shared.dir = dir
-	l := &lab{actor: filepath.Join(dir, "actor")}
-	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", l.actor, "./testdata/actor")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if output, err := build.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("build actor: %w: %s", err, output)
-	}
-	shared.web = httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
-	l.registry = strings.TrimPrefix(shared.web.URL, "http://")
-	if l.image, err = actorImage(l.actor); err != nil {
-		return nil, err
-	}
-	if err := l.push("test:1", l.image); err != nil {
-		return nil, err
-	}
-	l.daemon, err = startDaemon(dir)
-	return l, err
-}
-
-func (l *lab) push(image string, content v1.Image) error {
-	reference, err := name.ParseReference(l.registry + "/" + image)
-	if err != nil {
-		return err
-	}
-	return remote.Write(reference, content)
-}
-
-// imageFile is a file to put into an image.
-type imageFile struct {
-	tar.Header
-	text string
-}
-
-// addLayer returns an image with a further layer.
-func addLayer(image v1.Image, files ...imageFile) (v1.Image, error) {
-	var layer bytes.Buffer
-	w := tar.NewWriter(&layer)
-	for _, file := range files {
-		file.Size = int64(len(file.text))
-		if err := w.WriteHeader(&file.Header); err != nil {
-			return nil, err
-		}
-		if _, err := io.WriteString(w, file.text); err != nil {
-			return nil, err
-		}
-	}
-	if err := w.Close(); err != nil {
-		return nil, err
-	}
-	tarred, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(layer.Bytes())), nil })
-	if err != nil {
-		return nil, err
-	}
-	return mutate.AppendLayers(image, tarred)
-}
-
 // pullVariant pulls a variant of the test image with more files and another configuration, and
 // makes the containers of this test use it.
-func (b *bench) pullVariant(name string, change func(*v1.Config), files ...imageFile) {
+func (b *bench) pullVariant(name string, change func(*v1.Config), files ...containerdlab.File) {
 	b.t.Helper()
-	image, err := addLayer(b.lab.image, files...)
+	image, err := containerdlab.AddLayer(b.lab.Image, files...)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -230,49 +67,19 @@ func (b *bench) pullVariant(name string, change func(*v1.Config), files ...image
 	if image, err = mutate.ConfigFile(image, config); err != nil {
 		b.t.Fatal(err)
 	}
-	if err := b.lab.push(name, image); err != nil {
+	if err := b.lab.Push(name, image); err != nil {
 		b.t.Fatal(err)
 	}
-	if b.image, err = b.Pull(b.t.Context(), b.lab.registry+"/"+name, nil); err != nil {
+	if b.image, err = b.Pull(b.t.Context(), b.lab.Registry+"/"+name, nil); err != nil {
 		b.t.Fatal(err)
 	}
-}
-
-// actorImage returns an image with one layer. It contains the test program and the files that
-// define users and groups.
-func actorImage(program string) (v1.Image, error) {
-	binary, err := os.ReadFile(program)
-	if err != nil {
-		return nil, err
-	}
-	image, err := addLayer(empty.Image,
-		imageFile{tar.Header{Name: "bin/actor", Mode: 0o755}, string(binary)},
-		imageFile{tar.Header{Name: "etc/passwd", Mode: 0o644}, "root:x:0:0::/:/bin/sh\napp:x:1000:1001::/home/app:/bin/sh\n"},
-		imageFile{tar.Header{Name: "etc/group", Mode: 0o644}, "root:x:0:\napp:x:1001:\nmedia:x:2000:app\naudio:x:2001:\n"},
-	)
-	if err != nil {
-		return nil, err
-	}
-	config, err := image.ConfigFile()
-	if err != nil {
-		return nil, err
-	}
-	config = config.DeepCopy()
-	config.OS, config.Architecture = "linux", "amd64"
-	config.Config = v1.Config{
-		Entrypoint: []string{"/bin/actor"},
-		Cmd:        []string{"sleep"},
-		Env:        []string{"FROM=image", "COLOUR=red"},
-		StopSignal: "SIGINT",
-	}
-	return mutate.ConfigFile(image, config)
 }
 
 // bench is the runtime of one test, with the events that it has received.
 type bench struct {
 	*Runtime
 	t      testing.TB
-	lab    *lab
+	lab    *containerdlab.Lab
 	store  *logs.Store
 	image  workload.Image
 	exits  chan workload.Exit
@@ -280,7 +87,7 @@ type bench struct {
 	resync chan struct{}
 }
 
-func testOptions(t testing.TB, l *lab) Options {
+func testOptions(t testing.TB, l *containerdlab.Lab) Options {
 	t.Helper()
 	dir := t.TempDir()
 	store, err := logs.Open(filepath.Join(dir, "logs"))
@@ -297,14 +104,16 @@ func testOptions(t testing.TB, l *lab) Options {
 		}
 	})
 	return Options{
-		Address:      l.address,
-		Namespace:    namespacePrefix(l.dir) + strings.ToLower(rand.Text()[:8]),
-		StateDir:     filepath.Join(dir, "state"),
-		CgroupParent: cgroupParent(l.dir),
-		InitBinary:   l.actor,
+		Options: images.Options{
+			Address:   l.Address,
+			Namespace: namespacePrefix(l.Dir) + strings.ToLower(rand.Text()[:8]),
+			StateDir:  filepath.Join(dir, "state"),
+			Logger:    slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
+		},
+		CgroupParent: cgroupParent(l.Dir),
+		InitBinary:   l.Actor,
 		Logs:         store,
 		Volumes:      volumeStore,
-		Logger:       slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
 }
 
@@ -312,7 +121,7 @@ func testOptions(t testing.TB, l *lab) Options {
 // have left nothing.
 func openBench(t testing.TB, o Options) *bench {
 	t.Helper()
-	l := shared.lab
+	l := containerdlab.Start(t)
 	runtime, err := Open(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
@@ -347,9 +156,9 @@ func openBench(t testing.TB, o Options) *bench {
 
 func newBench(t testing.TB) *bench {
 	t.Helper()
-	l := startLab(t)
+	l := containerdlab.Start(t)
 	b := openBench(t, testOptions(t, l))
-	image, err := b.Pull(t.Context(), l.registry+"/test:1", nil)
+	image, err := b.Pull(t.Context(), l.Registry+"/test:1", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -390,7 +199,7 @@ func (b *bench) assertGone(id string) {
 		b.containerPath(id),
 		filepath.Join("/sys/fs/cgroup/*", b.options.CgroupParent, id),
 		filepath.Join("/sys/fs/cgroup", b.options.CgroupParent, id),
-		filepath.Join(b.lab.dir, "state", "*", b.options.Namespace, id),
+		filepath.Join(b.lab.Dir, "state", "*", b.options.Namespace, id),
 		filepath.Join("/run/containerd/runc", b.options.Namespace, id),
 	} {
 		if left, err := filepath.Glob(pattern); err != nil || len(left) > 0 {
@@ -491,4 +300,22 @@ func (b *bench) awaitOutput(taskID, text string) {
 	if !strings.Contains(fmt.Sprint(err), "found") {
 		b.t.Fatalf("task %s did not write %q: %v; it wrote %q", taskID, text, err, b.output(taskID))
 	}
+}
+
+// openAlone opens a runtime without containerd, like an agent whose containerd is down.
+func openAlone(t *testing.T, stateDir string) *Runtime { return openWithKeeper(t, stateDir, nil) }
+
+func openWithKeeper(t *testing.T, stateDir string, kept Keeper) *Runtime {
+	t.Helper()
+	store, err := logs.Open(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	absent := images.Options{Address: filepath.Join(t.TempDir(), "nobody.sock"), StateDir: stateDir}
+	r, err := Open(t.Context(), Options{Options: absent, Logs: store, Keeper: kept})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { r.Close() })
+	return r
 }

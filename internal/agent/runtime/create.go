@@ -19,6 +19,7 @@ import (
 	"github.com/containerd/typeurl/v2"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/runtime/ocispec"
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/logdriver"
@@ -82,7 +83,7 @@ func (r *Runtime) create(ctx context.Context, c workload.Container) (workload.Pr
 		return workload.Process{}, err // nothing can be removed now; the next call removes what is left
 	}
 	if errdefs.IsNotFound(err) {
-		r.images.forget(c.Image.Digest) // the image's layers may be missing
+		r.Images.Forget(c.Image.Digest) // the image's layers may be missing
 	}
 	if removeErr := r.remove(context.WithoutCancel(ctx), c.ID); removeErr != nil {
 		r.logger.Warn("cannot remove the remains of a container that could not be created",
@@ -165,7 +166,7 @@ func (r *Runtime) createFrom(ctx context.Context, c workload.Container, config *
 	if err != nil {
 		return workload.Process{}, fmt.Errorf("encode the container's spec: %w", err)
 	}
-	extensions, err := healthExtensions(c.Image.Health, config.shell)
+	extensions, err := healthExtensions(c.Image.Health, config.Shell)
 	if err != nil {
 		return workload.Process{}, fmt.Errorf("encode the health check: %w", err)
 	}
@@ -173,7 +174,7 @@ func (r *Runtime) createFrom(ctx context.Context, c workload.Container, config *
 		ID:          c.ID,
 		Labels:      labels,
 		Image:       c.Image.Name,
-		Runtime:     containers.RuntimeInfo{Name: shim},
+		Runtime:     containers.RuntimeInfo{Name: images.Shim},
 		Spec:        encoded,
 		SnapshotKey: c.ID,
 		Snapshotter: r.options.Snapshotter,
@@ -181,7 +182,7 @@ func (r *Runtime) createFrom(ctx context.Context, c workload.Container, config *
 	}); err != nil {
 		return workload.Process{}, err
 	}
-	rootfs, err := r.client.SnapshotService(r.options.Snapshotter).Prepare(ctx, c.ID, config.chainID)
+	rootfs, err := r.client.SnapshotService(r.options.Snapshotter).Prepare(ctx, c.ID, config.ChainID)
 	if err != nil {
 		return workload.Process{}, fmt.Errorf("prepare the container's root file system: %w", err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/containerd/typeurl/v2"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/initproc"
 	"github.com/cuemby/warren/internal/agent/runtime/ocispec"
 	"github.com/cuemby/warren/internal/agent/workload"
@@ -61,12 +62,12 @@ func (p *RunningProgram) createDebug(ctx context.Context, from Program) error {
 		return fmt.Errorf("encode the container's spec: %w", err)
 	}
 	if _, err := r.client.ContainerService().Create(ctx, containers.Container{
-		ID: p.container, Image: from.DebugImage.Name, Runtime: containers.RuntimeInfo{Name: shim}, Spec: encoded,
+		ID: p.container, Image: from.DebugImage.Name, Runtime: containers.RuntimeInfo{Name: images.Shim}, Spec: encoded,
 		SnapshotKey: p.container, Snapshotter: r.options.Snapshotter, Labels: map[string]string{labelDigest: from.DebugImage.Digest},
 	}); err != nil {
 		return err
 	}
-	rootfs, err := r.client.SnapshotService(r.options.Snapshotter).Prepare(ctx, p.container, config.chainID)
+	rootfs, err := r.client.SnapshotService(r.options.Snapshotter).Prepare(ctx, p.container, config.ChainID)
 	if err != nil {
 		return fmt.Errorf("prepare the container's root file system: %w", err)
 	}

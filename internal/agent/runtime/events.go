@@ -131,13 +131,13 @@ func (r *Runtime) subscribe(ctx context.Context, queue chan<- workload.Event, dr
 				if event.ID == hello && !heard {
 					heard = true
 					again.Stop()
-					r.held.poke()
+					r.Images.NoteChange()
 					if !send(outer, queue, workload.Resync{}) {
 						return heard, outer.Err()
 					}
 				}
 			case *events.ImageCreate, *events.ImageUpdate, *events.ImageDelete:
-				r.held.poke()
+				r.Images.NoteChange()
 			case *events.TaskOOM:
 				drains.Go(func() {
 					if killed, some := r.awaitKills(outer, event.ContainerID); some {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/workload"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 func (b *bench) exec(id string, timeout time.Duration, command ...string) (workload.Execution, error) {
@@ -195,8 +196,8 @@ func TestExecFailsIfContainerdCrashes(t *testing.T) {
 		ran <- err
 	}()
 	<-launched
-	b.lab.kill()
-	if err := b.lab.start(); err != nil {
+	b.lab.Kill()
+	if err := b.lab.Start(); err != nil {
 		t.Fatal(err)
 	}
 	// The program survives the crash of containerd. On a busy machine, Exec may start to wait for
@@ -228,7 +229,7 @@ func TestExecFailsInMissingOrEndedContainer(t *testing.T) {
 
 func TestImageHealthcheckIsStoredWithContainer(t *testing.T) {
 	b := newBench(t)
-	content, err := actorImage(b.lab.actor)
+	content, err := containerdlab.ActorImage(b.lab.Actor)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -242,14 +243,14 @@ func TestImageHealthcheckIsStoredWithContainer(t *testing.T) {
 	if content, err = mutate.ConfigFile(content, config); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.lab.push("checked:1", content); err != nil {
+	if err := b.lab.Push("checked:1", content); err != nil {
 		t.Fatal(err)
 	}
 	want := &warrenv1.HealthCheck{
 		Probe:    &warrenv1.HealthCheck_Exec{Exec: &warrenv1.ExecProbe{Command: []string{"/bin/actor", "exit", "0"}}},
 		Interval: durationpb.New(7 * time.Second), Retries: 2,
 	}
-	image, err := b.Pull(t.Context(), b.lab.registry+"/checked:1", nil)
+	image, err := b.Pull(t.Context(), b.lab.Registry+"/checked:1", nil)
 	if err != nil || !proto.Equal(image.Health, want) {
 		t.Fatalf("got %v %v", image, err)
 	}
@@ -269,34 +270,6 @@ func TestImageHealthcheckIsStoredWithContainer(t *testing.T) {
 	ran, err := b.Exec(t.Context(), workload.Exec{Container: checked.ID, Name: "probe", Command: []string{"the image's shell"}, Shell: true, Timeout: patience}, func() {})
 	if err != nil || ran.Output != "the image's shell\n" {
 		t.Errorf("got %+v %v, want the output of the image's shell", ran, err)
-	}
-}
-
-func TestImageHealthcheckFormats(t *testing.T) {
-	for config, want := range map[string]*warrenv1.HealthCheck{
-		`{}`:                                     nil,
-		`{"config":{}}`:                          nil,
-		`{"config":{"Healthcheck":{}}}`:          nil,
-		`{"config":{"Healthcheck":{"Test":[]}}}`: nil,
-		`{"config":{"Healthcheck":{"Test":["NONE"]}}}`:                    nil,
-		`{"config":{"Healthcheck":{"Test":["NONE","x"]}}}`:                nil,
-		`{"config":{"Healthcheck":{"Test":["CMD"]}}}`:                     nil,
-		`{"config":{"Healthcheck":{"Test":"curl localhost"}}}`:            nil,
-		`{"config":{"Healthcheck":{"Test":["CMD","a"],"Retries":"two"}}}`: nil,
-		`{"config":{"Healthcheck":{"Test":["CMD","a","b"],"Interval":-5,"Retries":-1}}}`: {
-			Probe: &warrenv1.HealthCheck_Exec{Exec: &warrenv1.ExecProbe{Command: []string{"a", "b"}}},
-		},
-		`{"config":{"Healthcheck":{"Test":["CMD-SHELL","a || exit 1"],"Timeout":1000000000,"StartPeriod":2000000000,"StartInterval":3000000000,"Retries":5000}}}`: {
-			Probe:   &warrenv1.HealthCheck_Exec{Exec: &warrenv1.ExecProbe{Command: []string{"a || exit 1"}, Shell: true}},
-			Timeout: durationpb.New(time.Second), StartPeriod: durationpb.New(2 * time.Second), StartInterval: durationpb.New(3 * time.Second), Retries: 1000,
-		},
-		`{"config":{"Shell":["/bin/bash","-ec"],"Healthcheck":{"Test":["CMD-SHELL","a"]}}}`: {
-			Probe: &warrenv1.HealthCheck_Exec{Exec: &warrenv1.ExecProbe{Command: []string{"/bin/bash", "-ec", "a"}}},
-		},
-	} {
-		if got := imageHealth([]byte(config)); !proto.Equal(got, want) || (got == nil) != (want == nil) {
-			t.Errorf("%s: %v", config, got)
-		}
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/cuemby/warren/internal/agent/images"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -19,7 +20,7 @@ func (b *bench) watchImages() {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		b.WatchImages(ctx)
+		b.Images.WatchImages(ctx)
 	}()
 	b.t.Cleanup(func() {
 		cancel()
@@ -32,18 +33,19 @@ func (b *bench) awaitHeld(what string, condition func([]*warrenv1.HeldImage) boo
 	b.t.Helper()
 	deadline := time.After(patience)
 	for {
-		if list, _, known := b.Held(); known && condition(list) {
+		if list, _, known := b.Images.Held(); known && condition(list) {
 			return list
 		}
 		select {
-		case <-b.HeldChanged():
+		case <-b.Images.HeldChanged():
 		case <-deadline:
-			list, _, _ := b.Held()
+			list, _, _ := b.Images.Held()
 			b.t.Fatalf("%s: the list is %v", what, list)
 		}
 	}
 }
 
+// The runtime tells the store about containerd's events.
 func TestHeldImagesFollowPullsAndRemovals(t *testing.T) {
 	b := newBench(t)
 	b.watchImages()
@@ -57,33 +59,17 @@ func TestHeldImagesFollowPullsAndRemovals(t *testing.T) {
 		t.Errorf("got blobs %x", image.GetBlobs())
 	}
 
-	if err := b.lab.push("second:1", b.lab.image); err != nil {
+	if err := b.lab.Push("second:1", b.lab.Image); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.Pull(t.Context(), b.lab.registry+"/second:1", nil); err != nil {
+	if _, err := b.Pull(t.Context(), b.lab.Registry+"/second:1", nil); err != nil {
 		t.Fatal(err)
 	}
 	b.awaitHeld("another name", func(l []*warrenv1.HeldImage) bool { return len(l) == 1 && len(l[0].GetNames()) == 2 })
 
 	stored, _ := b.stored(b.image.Digest)
-	if _, err := b.RemoveImages(t.Context(), []StoredImage{stored}, time.Now()); err != nil {
+	if _, err := b.Images.RemoveImages(t.Context(), []images.StoredImage{stored}, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	b.awaitHeld("after the removal", func(l []*warrenv1.HeldImage) bool { return len(l) == 0 })
-}
-
-// A node must not offer an image of which a blob is missing.
-func TestHeldImagesOmitIncompleteImage(t *testing.T) {
-	b := newBench(t)
-	stored, _ := b.stored(b.image.Digest)
-	ctx := b.context(t.Context())
-	for piece, size := range stored.Pieces {
-		if blob := digest.Digest(piece); size > 100_000 && blob.Validate() == nil {
-			if err := b.client.ContentStore().Delete(ctx, blob); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	b.watchImages()
-	b.awaitHeld("without its layer", func(l []*warrenv1.HeldImage) bool { return len(l) == 0 })
 }

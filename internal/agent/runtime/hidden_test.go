@@ -9,10 +9,11 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/volumes"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 func TestContainersCannotSeeHiddenFolders(t *testing.T) {
-	l := startLab(t)
+	l := containerdlab.Start(t)
 	node := t.TempDir()
 	for _, file := range []string{"run/own/socket", "lib/own/key", "lib/own/logs/web", "etc/motd"} {
 		if err := os.MkdirAll(filepath.Join(node, filepath.Dir(file)), 0o755); err != nil {
@@ -36,7 +37,7 @@ func TestContainersCannotSeeHiddenFolders(t *testing.T) {
 	options.Hidden = []string{filepath.Join(node, "run/own"), filepath.Join(node, "lib/own"), filepath.Join(node, "missing")}
 	options.Shown = []string{filepath.Join(node, "lib/own/logs")}
 	b := openBench(t, options)
-	image, err := b.Pull(t.Context(), l.registry+"/test:1", nil)
+	image, err := b.Pull(t.Context(), l.Registry+"/test:1", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

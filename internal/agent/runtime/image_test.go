@@ -1,21 +1,24 @@
 package runtime
 
 import (
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 
-	"github.com/cuemby/warren/internal/agent/runtime/pull"
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/workload"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 func TestPullImageByDigestAfterTagMoved(t *testing.T) {
 	b := newBench(t)
 	versions := make([]v1.Image, 2)
 	for i, version := range []string{"old", "new"} { // the second push moves the tag
-		image, err := actorImage(b.lab.actor)
+		image, err := containerdlab.ActorImage(b.lab.Actor)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -23,7 +26,7 @@ func TestPullImageByDigestAfterTagMoved(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := b.lab.push("pinned:1", image); err != nil {
+		if err := b.lab.Push("pinned:1", image); err != nil {
 			t.Fatal(err)
 		}
 		versions[i] = image
@@ -32,11 +35,11 @@ func TestPullImageByDigestAfterTagMoved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	pulled, err := b.Pull(t.Context(), b.lab.registry+"/pinned:1@"+digest.String(), nil)
+	pulled, err := b.Pull(t.Context(), b.lab.Registry+"/pinned:1@"+digest.String(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := (workload.Image{Name: b.lab.registry + "/pinned@" + digest.String(), Digest: digest.String()}); pulled != want {
+	if want := (workload.Image{Name: b.lab.Registry + "/pinned@" + digest.String(), Digest: digest.String()}); pulled != want {
 		t.Errorf("got pulled %v, want %v", pulled, want)
 	}
 	c := b.container("pinned", "show")
@@ -51,7 +54,7 @@ func TestPullImageByDigestAfterTagMoved(t *testing.T) {
 func TestPullByDigestUsesImageWithOtherName(t *testing.T) {
 	b := newBench(t)
 	silent := func(string) { t.Error("the registry was asked") }
-	for _, name := range []string{b.lab.registry + "/test:1", "127.0.0.1:1/gone/elsewhere:2"} {
+	for _, name := range []string{b.lab.Registry + "/test:1", "127.0.0.1:1/gone/elsewhere:2"} {
 		pulled, err := b.Pull(t.Context(), name+"@"+b.image.Digest, silent)
 		if err != nil || pulled.Digest != b.image.Digest || !strings.HasSuffix(pulled.Name, "@"+b.image.Digest) {
 			t.Fatalf("%s: %v, %v", name, pulled, err)
@@ -62,7 +65,7 @@ func TestPullByDigestUsesImageWithOtherName(t *testing.T) {
 	if err := b.client.ImageService().Delete(b.context(t.Context()), b.image.Name); err != nil {
 		t.Fatal(err)
 	}
-	pulled, err := b.Pull(t.Context(), b.lab.registry+"/test:1@"+b.image.Digest, silent)
+	pulled, err := b.Pull(t.Context(), b.lab.Registry+"/test:1@"+b.image.Digest, silent)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,29 +78,110 @@ func TestPullByDigestUsesImageWithOtherName(t *testing.T) {
 	}
 }
 
-func TestPullImageWithUnknownDigest(t *testing.T) {
+func TestImageListAndRemoval(t *testing.T) {
 	b := newBench(t)
-	digest := "sha256:" + strings.Repeat("0123", 16)
-	_, err := b.Pull(t.Context(), b.lab.registry+"/test:1@"+digest, nil)
-	if err == nil || !strings.Contains(err.Error(), "registry "+b.lab.registry+" has no "+b.lab.registry+"/test with the digest "+digest+", and nor has this node") {
-		t.Errorf("got %v", err)
+	content, err := containerdlab.ActorImage(b.lab.Actor)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if content, err = mutate.Config(content, v1.Config{Entrypoint: []string{"/bin/actor"}, Env: []string{"OTHER=1"}}); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.lab.Push("inventory:1", content); err != nil {
+		t.Fatal(err)
+	}
+	pulled, err := b.Pull(t.Context(), b.lab.Registry+"/inventory:1", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := b.Pull(t.Context(), b.lab.Registry+"/inventory@"+pulled.Digest, nil); err != nil {
+		t.Fatal(err)
+	}
+	image, here := b.stored(pulled.Digest)
+	if !here || len(image.Names) != 2 || !image.Pulled || !image.UnusedSince.IsZero() {
+		t.Fatalf("got stored %+v", image)
+	}
+	// The pieces are the manifest, the configuration, a layer as a blob, and the same layer
+	// unpacked.
+	if len(image.Pieces) != 4 || image.Bytes() < 100_000 {
+		t.Errorf("got pieces %v", image.Pieces)
+	}
+	other, _ := b.stored(b.image.Digest)
+	shared := 0
+	for piece := range image.Pieces {
+		if _, both := other.Pieces[piece]; both {
+			shared++
+		}
+	}
+	if shared != 2 {
+		t.Errorf("%d pieces are shared with the image of the same layer, want 2", shared)
+	}
+
+	since := time.Now().Round(0)
+	if err := b.Images.NoteUnused(t.Context(), image, since); err != nil {
+		t.Fatal(err)
+	}
+	if noted, _ := b.stored(pulled.Digest); !noted.UnusedSince.Equal(since) || !noted.Pulled {
+		t.Errorf("got noted %+v", noted)
+	}
+	if err := b.Images.NoteUnused(t.Context(), image, time.Time{}); err != nil {
+		t.Fatal(err)
+	}
+	if noted, _ := b.stored(pulled.Digest); !noted.UnusedSince.IsZero() {
+		t.Errorf("got noted %+v", noted)
+	}
+
+	// The removal was decided before a task requested the image, so the image must stay.
+	if removed, err := b.Images.RemoveImages(t.Context(), []images.StoredImage{image}, time.Now().Add(-time.Hour)); err != nil || len(removed) != 0 {
+		t.Errorf("got removed %v, %v", removed, err)
+	}
+	if removed, err := b.Images.RemoveImages(t.Context(), []images.StoredImage{image}, time.Now()); err != nil || len(removed) != 1 {
+		t.Errorf("got removed %v, %v", removed, err)
+	}
+	if left, here := b.stored(pulled.Digest); here {
+		t.Errorf("left is %+v", left)
+	}
+	// The remaining image shares layers with the removed one. Containers of the remaining image
+	// must still run.
+	c := b.container("inventory", "show")
+	b.run(c)
+	b.exit(c.ID)
+	// The removed image can be pulled again.
+	if _, err := b.Pull(t.Context(), b.lab.Registry+"/inventory:1", nil); err != nil {
+		t.Error(err)
 	}
 }
 
-func TestPullImageWithTooLargeConfiguration(t *testing.T) {
+func TestListContainerImagesAndDiskUsage(t *testing.T) {
 	b := newBench(t)
-	image, err := actorImage(b.lab.actor)
+	c := b.container("written", "show")
+	b.run(c)
+	used, err := b.Images.ContainersImages(t.Context())
+	if err != nil || !used[b.image.Digest] || !used[b.image.Name] {
+		t.Errorf("got used images %v, %v", used, err)
+	}
+	if n, _, err := b.Images.Written(t.Context()); err != nil || n != 1 {
+		t.Errorf("%d containers, %v", n, err)
+	}
+	if total, free, err := b.Images.Disk(t.Context()); err != nil || total == 0 || free > total {
+		t.Errorf("%d of %d free, %v", free, total, err)
+	}
+	b.exit(c.ID)
+}
+
+// stored returns an image on the node, with its pieces.
+func (b *bench) stored(digest string) (images.StoredImage, bool) {
+	b.t.Helper()
+	list, err := b.Images.Images(b.t.Context())
+	if err == nil {
+		err = b.Images.Measure(b.t.Context(), list)
+	}
 	if err != nil {
-		t.Fatal(err)
+		b.t.Fatal(err)
 	}
-	image, err = mutate.Config(image, v1.Config{Entrypoint: []string{"/bin/actor"}, Env: []string{"LONG=" + strings.Repeat("x", pull.MaxDescriptionBytes)}})
-	if err != nil {
-		t.Fatal(err)
+	at := slices.IndexFunc(list, func(i images.StoredImage) bool { return i.Digest == digest })
+	if at < 0 {
+		return images.StoredImage{}, false
 	}
-	if err := b.lab.push("long:1", image); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := b.Pull(t.Context(), b.lab.registry+"/long:1", nil); err == nil || !strings.Contains(err.Error(), "the description of the image is too large") {
-		t.Errorf("%.300v", err)
-	}
+	return list[at], true
 }

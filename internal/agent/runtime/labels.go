@@ -8,6 +8,7 @@ import (
 
 	"github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/logdriver"
 	rules "github.com/cuemby/warren/internal/specs"
@@ -23,13 +24,12 @@ const (
 	labelService     = "warren.service"
 	labelServiceName = "warren.service.name"
 	labelNode        = "warren.node"
-	labelDigest      = "warren.image.digest"
+	labelDigest      = images.LabelDigest
 	labelStopSignal  = "warren.stop-signal"
 	labelLogSize     = "warren.log.max-size"
 	labelLogFiles    = "warren.log.max-files"
 	labelLogDriver   = "warren.log.driver" // set only if it is none
 	labelDevices     = "warren.devices"    // see formatDevices
-	labelRun         = "warren.run"        // of leases: the run of the agent that created it
 )
 
 const logDriverNone = "none"

@@ -5,7 +5,6 @@ import (
 	"context"
 	"debug/elf"
 	"encoding/hex"
-	"encoding/json"
 	"io"
 	"os"
 	"path"
@@ -15,12 +14,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/containerd/containerd/v2/core/content"
-	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/platforms"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/initproc"
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/reason"
@@ -36,12 +34,12 @@ const binfmtDir = "/proc/sys/fs/binfmt_misc"
 // other processors, and an image that was built on another machine often names the platform of that
 // machine. So checkPlatform also looks at the program itself.
 func (r *Runtime) checkPlatform(ctx context.Context, c workload.Container, config *imageConfig, process *specs.Process) error {
-	if config.platform.Architecture == goruntime.GOARCH || config.platform.Architecture == "" || platforms.Default().Match(config.platform) {
+	if config.Platform.Architecture == goruntime.GOARCH || config.Platform.Architecture == "" || platforms.Default().Match(config.Platform) {
 		return nil
 	}
 	args := initproc.Program(process.Args)
 	var header []byte
-	if err := r.withImage(ctx, config, c.ID, func(root string) error {
+	if err := r.Images.WithFiles(ctx, config.Config, c.ID, func(root string) error {
 		header = programHeader(root, args[0], process)
 		return nil
 	}); err != nil {
@@ -50,12 +48,9 @@ func (r *Runtime) checkPlatform(ctx context.Context, c workload.Container, confi
 	if runsHere(header) || emulated(header, binfmtDir) {
 		return nil
 	}
-	why := &warrenv1.ImageReason{Image: c.Image.Name, Platform: platforms.Format(nodePlatform()), Platforms: []string{platforms.Format(config.platform)}}
+	why := &warrenv1.ImageReason{Image: c.Image.Name, Platform: platforms.Format(images.NodePlatform()), Platforms: []string{platforms.Format(config.Platform)}}
 	return &reason.Error{Reason: &warrenv1.Reason{Code: warrenv1.ReasonCode_REASON_CODE_IMAGE_NO_PLATFORM, Details: &warrenv1.Reason_Image{Image: why}}}
 }
-
-// nodePlatform returns the platform of this machine.
-func nodePlatform() imagespec.Platform { return platforms.Normalize(platforms.DefaultSpec()) }
 
 // headerBytes is the part of a program that the kernel reads to find out its format.
 const headerBytes = 256
@@ -175,29 +170,4 @@ func interprets(format string, header []byte) bool {
 		}
 	}
 	return true
-}
-
-// indexPlatforms returns the platforms in an image's index, or nil if the index cannot be read.
-// unknown/unknown is not a platform: build tools store an image's attestations under this name.
-func indexPlatforms(ctx context.Context, store content.Provider, index imagespec.Descriptor) (found []string) {
-	if !images.IsIndexType(index.MediaType) {
-		return nil
-	}
-	blob, err := content.ReadBlob(ctx, store, index)
-	if err != nil {
-		return nil
-	}
-	var list imagespec.Index
-	if json.Unmarshal(blob, &list) != nil {
-		return nil
-	}
-	for _, m := range list.Manifests {
-		if m.Platform == nil || m.Platform.OS == "unknown" {
-			continue
-		}
-		if name := platforms.Format(platforms.Normalize(*m.Platform)); !slices.Contains(found, name) {
-			found = append(found, name)
-		}
-	}
-	return found
 }

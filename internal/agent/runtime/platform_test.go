@@ -17,12 +17,13 @@ import (
 
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 // armImage returns an image whose configuration names linux/arm64.
 func armImage(t *testing.T, program string) v1.Image {
 	t.Helper()
-	image, err := actorImage(program)
+	image, err := containerdlab.ActorImage(program)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +52,7 @@ func wantPlatforms(t *testing.T, err error, text string, platforms ...string) {
 
 func TestCreateContainerFromImageOfOtherPlatform(t *testing.T) {
 	b := newBench(t)
-	binary, err := os.ReadFile(b.lab.actor)
+	binary, err := os.ReadFile(b.lab.Actor)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,11 +61,11 @@ func TestCreateContainerFromImageOfOtherPlatform(t *testing.T) {
 	if err := os.WriteFile(foreign, binary, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	for tag, program := range map[string]string{"foreign:1": foreign, "mislabelled:1": b.lab.actor} {
-		if err := b.lab.push(tag, armImage(t, program)); err != nil {
+	for tag, program := range map[string]string{"foreign:1": foreign, "mislabelled:1": b.lab.Actor} {
+		if err := b.lab.Push(tag, armImage(t, program)); err != nil {
 			t.Fatal(err)
 		}
-		pulled, err := b.Pull(t.Context(), b.lab.registry+"/"+tag, nil)
+		pulled, err := b.Pull(t.Context(), b.lab.Registry+"/"+tag, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,16 +88,16 @@ func TestCreateContainerFromImageOfOtherPlatform(t *testing.T) {
 func TestPullImageWithoutVariantForNodePlatform(t *testing.T) {
 	b := newBench(t)
 	of := func(os, arch, variant string) mutate.IndexAddendum {
-		return mutate.IndexAddendum{Add: armImage(t, b.lab.actor), Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: os, Architecture: arch, Variant: variant}}}
+		return mutate.IndexAddendum{Add: armImage(t, b.lab.Actor), Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: os, Architecture: arch, Variant: variant}}}
 	}
-	reference, err := name.ParseReference(b.lab.registry + "/index:1")
+	reference, err := name.ParseReference(b.lab.Registry + "/index:1")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := remote.WriteIndex(reference, mutate.AppendManifests(empty.Index, of("linux", "arm64", "v8"), of("linux", "arm", "v7"), of("unknown", "unknown", ""))); err != nil {
 		t.Fatal(err)
 	}
-	_, err = b.Pull(t.Context(), b.lab.registry+"/index:1", nil)
+	_, err = b.Pull(t.Context(), b.lab.Registry+"/index:1", nil)
 	wantPlatforms(t, err, "the image has no variant for linux/amd64, only for linux/arm64, linux/arm/v7", "linux/arm64", "linux/arm/v7")
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 // startProgram runs the test program in a container for a user.
@@ -162,8 +163,8 @@ func TestUserProgramSurvivesContainerdRestart(t *testing.T) {
 		ended <- result{code, err}
 	}()
 	time.Sleep(200 * time.Millisecond) // until Wait waits
-	b.lab.kill()
-	if err := b.lab.start(); err != nil {
+	b.lab.Kill()
+	if err := b.lab.Start(); err != nil {
 		t.Fatal(err)
 	}
 	b.heardResync()
@@ -241,10 +242,10 @@ func TestMissingUserProgram(t *testing.T) {
 }
 
 func TestNextAgentStopsProgramsOfKilledAgent(t *testing.T) {
-	l := startLab(t)
+	l := containerdlab.Start(t)
 	options := testOptions(t, l)
 	b := openBench(t, options)
-	image, err := b.Pull(t.Context(), l.registry+"/test:1", nil)
+	image, err := b.Pull(t.Context(), l.Registry+"/test:1", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,13 +17,13 @@ import (
 // Remove removes a container and everything that belongs to it, except its log. If the container
 // runs, Remove kills it, and no Exit is sent. Remove succeeds if there is no such container.
 func (r *Runtime) Remove(ctx context.Context, id string) error {
-	r.spare.releaseIfFull()
+	r.Images.PrepareRemoval()
 	err := r.do(ctx, func(ctx context.Context) error { return r.remove(ctx, id) })
 	if err != nil {
 		return fmt.Errorf("remove container %s: %w", id, plain(err))
 	}
 	r.expectAny(id)
-	r.collector.poke()
+	r.Images.CollectSoon()
 	return nil
 }
 

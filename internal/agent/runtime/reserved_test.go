@@ -11,6 +11,7 @@ import (
 	"github.com/cuemby/warren/internal/agent/devices"
 	"github.com/cuemby/warren/internal/agent/workload"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 // quietDevices describes two devices that are /dev/null under other names.
@@ -20,14 +21,14 @@ const quietDevices = `{"cdiVersion": "0.5.0", "kind": "example.com/quiet", "devi
 ]}`
 
 func TestContainersGetTheirOwnDevices(t *testing.T) {
-	options, dir := testOptions(t, startLab(t)), t.TempDir()
+	options, dir := testOptions(t, containerdlab.Start(t)), t.TempDir()
 	file := filepath.Join(dir, "quiet.json")
 	if err := os.WriteFile(file, []byte(quietDevices), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	options.Devices = devices.New(slog.New(slog.DiscardHandler), dir)
 	b := openBench(t, options)
-	image, err := b.Pull(t.Context(), b.lab.registry+"/test:1", nil)
+	image, err := b.Pull(t.Context(), b.lab.Registry+"/test:1", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,9 +19,11 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 // seen is what the actor (the test program in the image) prints about itself.
@@ -393,10 +395,10 @@ func TestCreateContainerFromInvalidTemplate(t *testing.T) {
 }
 
 func TestContainerOutputContinuesAfterAgentRestart(t *testing.T) {
-	l := startLab(t)
+	l := containerdlab.Start(t)
 	options := testOptions(t, l)
 	b := openBench(t, options)
-	image, err := b.Pull(t.Context(), l.registry+"/test:1", nil)
+	image, err := b.Pull(t.Context(), l.Registry+"/test:1", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -493,12 +495,12 @@ func (k *keeper) again(file *os.File) (again *os.File) {
 }
 
 func TestOutputOfContainerThatEndedWithoutAgent(t *testing.T) {
-	l := startLab(t)
+	l := containerdlab.Start(t)
 	options := testOptions(t, l)
 	kept := &keeper{t: t, held: map[string]*os.File{}}
 	options.Keeper = kept
 	first := openBench(t, options)
-	image, err := first.Pull(t.Context(), l.registry+"/test:1", nil)
+	image, err := first.Pull(t.Context(), l.Registry+"/test:1", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -549,7 +551,7 @@ func TestContainersSurviveContainerdRestart(t *testing.T) {
 	for _, f := range before {
 		pids[f.ID] = f.Pid
 	}
-	b.lab.kill()
+	b.lab.Kill()
 	// Kill one program while neither containerd nor the agent can notice it.
 	if err := syscall.Kill(int(pids[brief.ID]), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
@@ -559,7 +561,7 @@ func TestContainersSurviveContainerdRestart(t *testing.T) {
 		_, err := b.List(context.Background())
 		listed <- err
 	}()
-	if err := b.lab.start(); err != nil {
+	if err := b.lab.Start(); err != nil {
 		t.Fatal(err)
 	}
 	b.heardResync()
@@ -607,7 +609,7 @@ func TestPullImageErrorHasReason(t *testing.T) {
 		text string
 		code warrenv1.ReasonCode
 	}{
-		b.lab.registry + "/nosuch:1": {"image not found: registry " + b.lab.registry, warrenv1.ReasonCode_REASON_CODE_IMAGE_NOT_FOUND},
+		b.lab.Registry + "/nosuch:1": {"image not found: registry " + b.lab.Registry, warrenv1.ReasonCode_REASON_CODE_IMAGE_NOT_FOUND},
 		"Not An Image":               {"not an image's name", warrenv1.ReasonCode_REASON_CODE_IMAGE_NOT_FOUND},
 		"127.0.0.1:1/x:1":            {"connection refused", warrenv1.ReasonCode_REASON_CODE_REGISTRY_UNREACHABLE},
 	} {
@@ -617,7 +619,7 @@ func TestPullImageErrorHasReason(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := b.Pull(ctx, b.lab.registry+"/test:1", nil); err == nil {
+	if _, err := b.Pull(ctx, b.lab.Registry+"/test:1", nil); err == nil {
 		t.Error("a cancelled pull succeeded")
 	}
 }
@@ -625,7 +627,7 @@ func TestPullImageErrorHasReason(t *testing.T) {
 func TestPullPresentImageWithoutDownload(t *testing.T) {
 	b := newBench(t)
 	// The registry still has the same image for the tag, so Pull reports no progress.
-	again, err := b.Pull(t.Context(), b.lab.registry+"/test:1", func(string) { t.Error("progress of nothing") })
+	again, err := b.Pull(t.Context(), b.lab.Registry+"/test:1", func(string) { t.Error("progress of nothing") })
 	if err != nil || again != b.image {
 		t.Errorf("got %+v %v", again, err)
 	}
@@ -740,8 +742,11 @@ func TestPullUnpacksMissingLayersAgain(t *testing.T) {
 	c := b.container("lost", "echo", "found")
 	// Remove the image's unpacked layers without the agent, as if somebody had pruned containerd.
 	ctx := b.context(t.Context())
-	config := b.images.config(b.image.Digest)
-	if err := b.client.SnapshotService("overlayfs").Remove(ctx, config.chainID); err != nil {
+	config, err := b.Images.Config(ctx, b.image)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := b.client.SnapshotService("overlayfs").Remove(ctx, config.ChainID); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := b.Create(t.Context(), c); err == nil {
@@ -766,7 +771,7 @@ func TestRegistryOverloadedStatusCodes(t *testing.T) {
 		web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
 		_, err := b.Pull(t.Context(), strings.TrimPrefix(web.URL, "http://")+"/test:1", nil)
 		web.Close()
-		if err == nil || RegistryOverloaded(err) != want {
+		if err == nil || images.RegistryOverloaded(err) != want {
 			t.Errorf("%d: overloaded is %t for %v", status, !want, err)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 // The first bytes of a 32-bit and of a 64-bit program. The fifth byte says for how many bits a
@@ -80,6 +81,6 @@ func TestSeccompArchitecturesOfContainer(t *testing.T) {
 	}
 	check("native", nil, machine.native)
 	check("mounted", []*warrenv1.Mount{{Type: warrenv1.MountType_MOUNT_TYPE_BIND, Source: t.TempDir(), Target: "/tools"}}, machine.native, machine.compat32)
-	b.pullVariant("static:1", nil, imageFile{tar.Header{Name: "opt/static", Mode: 0o755}, program32})
+	b.pullVariant("static:1", nil, containerdlab.File{Header: tar.Header{Name: "opt/static", Mode: 0o755}, Text: program32})
 	check("static", nil, machine.native, machine.compat32)
 }

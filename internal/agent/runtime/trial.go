@@ -91,8 +91,8 @@ func createsOutside(mounts []specs.Mount, path string) bool {
 // them while one program stops and the other starts, and both would wait for the disk.
 func (r *Runtime) flushImage(config *imageConfig) {
 	config.flush.Do(func() {
-		if folder := r.diskFolder.Load(); folder != nil && *folder != "" {
-			if err := volumes.SyncFiles(*folder); err != nil {
+		if folder := r.Images.Folder(); folder != "" {
+			if err := volumes.SyncFiles(folder); err != nil {
 				r.logger.Debug("cannot write a new image to the disk", "error", err)
 			}
 		}

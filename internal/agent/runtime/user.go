@@ -35,9 +35,9 @@ func (r *Runtime) resolveUser(ctx context.Context, c workload.Container, config 
 		return known, nil
 	}
 	var found ocispec.User
-	err := r.withImage(ctx, config, c.ID, func(root string) (err error) {
+	err := r.Images.WithFiles(ctx, config.Config, c.ID, func(root string) (err error) {
 		if len(config.users) == 0 {
-			config.compat32 = config.architecture == "386" || config.architecture == "arm" || may32Bit(root)
+			config.compat32 = config.Architecture == "386" || config.Architecture == "arm" || may32Bit(root)
 			for _, target := range volumeTargets(c, config) {
 				config.folders[target] = lookUpVolume(root, target)
 			}

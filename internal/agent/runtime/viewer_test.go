@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 const testStream = warrenv1.OutputStream_OUTPUT_STREAM_STDOUT
@@ -163,10 +164,10 @@ func (b *bench) typeInto(id, text string) {
 func TestStandardInputStaysOpenAcrossUsersAndAgents(t *testing.T) {
 	for name, tty := range map[string]bool{"pipe": false, "terminal": true} {
 		t.Run(name, func(t *testing.T) {
-			l := startLab(t)
+			l := containerdlab.Start(t)
 			options := testOptions(t, l)
 			b := openBench(t, options)
-			image, err := b.Pull(t.Context(), l.registry+"/test:1", nil)
+			image, err := b.Pull(t.Context(), l.Registry+"/test:1", nil)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -116,7 +116,7 @@ func (r *Runtime) OpenVolumes(ctx context.Context, c workload.Container, progres
 		return nil
 	})
 	if errdefs.IsNotFound(err) {
-		r.images.forget(c.Image.Digest) // the image's layers may be missing
+		r.Images.Forget(c.Image.Digest) // the image's layers may be missing
 	}
 	if _, remote := errors.AsType[*volumes.FileServerError](err); remote {
 		return nil, &reason.Error{Reason: &warrenv1.Reason{Code: warrenv1.ReasonCode_REASON_CODE_FILE_SERVER_FAILED, Text: reason.Clip(err.Error())}, Err: err}
@@ -185,7 +185,7 @@ func (r *Runtime) openVolume(ctx context.Context, c workload.Container, config *
 func (r *Runtime) imageFolder(ctx context.Context, c workload.Container, config *imageConfig, target string) (volumeFolder, error) {
 	folder, known := config.folder(target)
 	if !known {
-		if err := r.withImage(ctx, config, c.ID, func(root string) error {
+		if err := r.Images.WithFiles(ctx, config.Config, c.ID, func(root string) error {
 			folder = lookUpVolume(root, target)
 			return nil
 		}); err != nil {
@@ -202,7 +202,7 @@ func (r *Runtime) imageFolder(ctx context.Context, c workload.Container, config 
 func (r *Runtime) fillVolume(ctx context.Context, c workload.Container, config *imageConfig, folder volumeFolder, dir, target string) (err error) {
 	defer r.recoverPanic(&err, c) // this may run in another goroutine than OpenVolumes
 	if folder.copied {
-		return r.withImage(ctx, config, c.ID, func(root string) error { return copyFolder(dir, root, target) })
+		return r.Images.WithFiles(ctx, config.Config, c.ID, func(root string) error { return copyFolder(dir, root, target) })
 	}
 	// Change the mode last, because a change of the owner removes the setgid bit.
 	return errors.Join(os.Chown(dir, folder.uid, folder.gid), os.Chmod(dir, folder.mode))

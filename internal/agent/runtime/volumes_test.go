@@ -12,27 +12,28 @@ import (
 	"golang.org/x/sys/unix"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 // volumeBench returns a bench with an image that declares volumes.
 func volumeBench(t *testing.T) *bench {
 	t.Helper()
 	b := newBench(t)
-	dir := func(name string, mode int64, uid, gid int) imageFile {
-		return imageFile{tar.Header{Name: name, Typeflag: tar.TypeDir, Mode: mode, Uid: uid, Gid: gid}, ""}
+	dir := func(name string, mode int64, uid, gid int) containerdlab.File {
+		return containerdlab.File{Header: tar.Header{Name: name, Typeflag: tar.TypeDir, Mode: mode, Uid: uid, Gid: gid}, Text: ""}
 	}
 	b.pullVariant("volumes:1", func(c *v1.Config) {
 		c.Volumes = map[string]struct{}{"/data": {}, "/empty/": {}, "/link": {}, "/missing/folder": {}}
 	},
 		dir("data/", 0o2770, 1000, 1001),
-		imageFile{tar.Header{Name: "data/file", Mode: 0o640, Uid: 1000, Gid: 1001, PAXRecords: map[string]string{"SCHILY.xattr.user.colour": "blue"}}, "of the image\n"},
+		containerdlab.File{tar.Header{Name: "data/file", Mode: 0o640, Uid: 1000, Gid: 1001, PAXRecords: map[string]string{"SCHILY.xattr.user.colour": "blue"}}, "of the image\n"},
 		dir("data/folder/", 0o755, 0, 0),
-		imageFile{tar.Header{Name: "data/folder/inner", Mode: 0o4755}, "in a folder\n"},
-		imageFile{tar.Header{Name: "data/link", Typeflag: tar.TypeSymlink, Linkname: "folder/inner", Uid: 1000, Gid: 1001}, ""},
+		containerdlab.File{Header: tar.Header{Name: "data/folder/inner", Mode: 0o4755}, Text: "in a folder\n"},
+		containerdlab.File{Header: tar.Header{Name: "data/link", Typeflag: tar.TypeSymlink, Linkname: "folder/inner", Uid: 1000, Gid: 1001}, Text: ""},
 		dir("empty/", 0o1777, 0, 0),
 		dir("real/", 0o755, 1000, 1001),
-		imageFile{tar.Header{Name: "real/file", Mode: 0o644}, "behind a link\n"},
-		imageFile{tar.Header{Name: "link", Typeflag: tar.TypeSymlink, Linkname: "/real"}, ""},
+		containerdlab.File{Header: tar.Header{Name: "real/file", Mode: 0o644}, Text: "behind a link\n"},
+		containerdlab.File{Header: tar.Header{Name: "link", Typeflag: tar.TypeSymlink, Linkname: "/real"}, Text: ""},
 	)
 	return b
 }

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cuemby/warren/internal/agent/runtime"
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/supervisor"
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/reason"
@@ -25,10 +25,10 @@ const (
 
 // CopyEngine stores images for other nodes. The runtime implements it.
 type CopyEngine interface {
-	Images(ctx context.Context) ([]runtime.StoredImage, error)
+	Images(ctx context.Context) ([]images.StoredImage, error)
 	Held() (images []*warrenv1.HeldImage, missing []*warrenv1.MissingImage, known bool)
 	SetMissing(missing []*warrenv1.MissingImage)
-	NoteCopy(ctx context.Context, image runtime.StoredImage, keep bool) error
+	NoteCopy(ctx context.Context, image images.StoredImage, keep bool) error
 	Copy(ctx context.Context, image string, whole bool) error
 	Pull(ctx context.Context, image string, progress func(string)) (workload.Image, error)
 	CheckRoom(ctx context.Context, size uint64, free float64) error

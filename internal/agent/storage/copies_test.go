@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cuemby/warren/internal/agent/runtime"
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/supervisor"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -33,11 +33,11 @@ func (e *copyEngine) set(change func()) {
 	change()
 }
 
-func (e *copyEngine) Images(context.Context) (list []runtime.StoredImage, err error) {
+func (e *copyEngine) Images(context.Context) (list []images.StoredImage, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for digest, kept := range e.stored {
-		list = append(list, runtime.StoredImage{Digest: digest, Copy: kept})
+		list = append(list, images.StoredImage{Digest: digest, Copy: kept})
 	}
 	return list, nil
 }
@@ -57,7 +57,7 @@ func (e *copyEngine) SetMissing(missing []*warrenv1.MissingImage) {
 	e.missing = missing
 }
 
-func (e *copyEngine) NoteCopy(_ context.Context, image runtime.StoredImage, keep bool) error {
+func (e *copyEngine) NoteCopy(_ context.Context, image images.StoredImage, keep bool) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.stored[image.Digest] = keep

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cuemby/warren/internal/agent/runtime"
+	"github.com/cuemby/warren/internal/agent/images"
 )
 
 const (
@@ -18,7 +18,7 @@ const (
 
 // image is a stored image, with what is known about its use.
 type image struct {
-	runtime.StoredImage
+	images.StoredImage
 	// used is true if a task or a container needs the image.
 	used bool
 	// kept is true if the image was used by a task that has ended but is still recorded. A rollback
@@ -41,8 +41,8 @@ func (d disk) excess(part float64) int64 {
 type decision struct {
 	// unused contains the images to mark as unused from now on. The field `reused` contains the
 	// images that are used again although they have this mark, so the mark must be removed.
-	unused, reused []runtime.StoredImage
-	remove         []runtime.StoredImage
+	unused, reused []images.StoredImage
+	remove         []images.StoredImage
 }
 
 // decide returns which images to remove, and which to mark as unused or as used again. An image
@@ -94,7 +94,7 @@ func decide(images []image, d disk, retention time.Duration, now time.Time) (wha
 
 // unusedImages returns the images that no task or container needs, whoever pulled them, except those that
 // the managers want to keep on this node.
-func unusedImages(images []image) (list []runtime.StoredImage) {
+func unusedImages(images []image) (list []images.StoredImage) {
 	for _, i := range images {
 		if !i.used && !i.Copy {
 			list = append(list, i.StoredImage)

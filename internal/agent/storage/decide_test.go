@@ -8,19 +8,19 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/cuemby/warren/internal/agent/runtime"
+	"github.com/cuemby/warren/internal/agent/images"
 )
 
 var now = time.Date(2026, 11, 26, 12, 0, 0, 0, time.UTC)
 
 // unusedFor returns an image with one piece of the given size, unused for the given time.
 func unusedFor(digest string, bytes int64, unused time.Duration) image {
-	return image{StoredImage: runtime.StoredImage{
+	return image{StoredImage: images.StoredImage{
 		Digest: digest, Names: []string{digest + ":1"}, Pulled: true, UnusedSince: now.Add(-unused), Pieces: map[string]int64{digest: bytes},
 	}}
 }
 
-func digests(list []runtime.StoredImage) (all []string) {
+func digests(list []images.StoredImage) (all []string) {
 	for _, i := range list {
 		all = append(all, i.Digest)
 	}

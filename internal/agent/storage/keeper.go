@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/agent/runtime"
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/supervisor"
 	"github.com/cuemby/warren/internal/lifecycle"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -30,10 +30,10 @@ const (
 
 // Engine stores images and containers.
 type Engine interface {
-	Images(ctx context.Context) ([]runtime.StoredImage, error)
-	Measure(ctx context.Context, list []runtime.StoredImage) error
-	NoteUnused(ctx context.Context, image runtime.StoredImage, since time.Time) error
-	RemoveImages(ctx context.Context, list []runtime.StoredImage, decided time.Time) ([]runtime.StoredImage, error)
+	Images(ctx context.Context) ([]images.StoredImage, error)
+	Measure(ctx context.Context, list []images.StoredImage) error
+	NoteUnused(ctx context.Context, image images.StoredImage, since time.Time) error
+	RemoveImages(ctx context.Context, list []images.StoredImage, decided time.Time) ([]images.StoredImage, error)
 	ContainersImages(ctx context.Context) (map[string]bool, error)
 	Written(ctx context.Context) (containers int, bytes int64, err error)
 	Disk(ctx context.Context) (total, free uint64, err error)
@@ -160,7 +160,7 @@ func (k *Keeper) freeOutput() error {
 	return nil
 }
 
-func (k *Keeper) remove(ctx context.Context, list []runtime.StoredImage, decided time.Time) ([]runtime.StoredImage, error) {
+func (k *Keeper) remove(ctx context.Context, list []images.StoredImage, decided time.Time) ([]images.StoredImage, error) {
 	if len(list) == 0 {
 		return nil, nil
 	}
@@ -193,7 +193,7 @@ func (k *Keeper) images(ctx context.Context, measured bool) ([]image, error) {
 		if lifecycle.Ended(t.Status.GetState()) {
 			in = kept
 		}
-		in[runtime.FullName(t.Image)] = true
+		in[images.FullName(t.Image)] = true
 		if t.ImageDigest != "" {
 			in[t.ImageDigest] = true
 		}
@@ -207,7 +207,7 @@ func (k *Keeper) images(ctx context.Context, measured bool) ([]image, error) {
 }
 
 // contains reports whether a set contains an image's digest or one of its names.
-func contains(wanted map[string]bool, i runtime.StoredImage) bool {
+func contains(wanted map[string]bool, i images.StoredImage) bool {
 	if wanted[i.Digest] {
 		return true
 	}

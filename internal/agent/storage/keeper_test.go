@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cuemby/warren/internal/agent/runtime"
+	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/supervisor"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -18,7 +18,7 @@ import (
 // engine is an Engine that stores images in memory.
 type engine struct {
 	mu      sync.Mutex
-	images  []runtime.StoredImage
+	images  []images.StoredImage
 	sizes   map[string]map[string]int64
 	inUse   map[string]bool // by containers
 	total   uint64
@@ -27,20 +27,20 @@ type engine struct {
 	pulled  map[string]bool // digests that are pulled again during their removal
 }
 
-func (e *engine) Images(context.Context) ([]runtime.StoredImage, error) {
+func (e *engine) Images(context.Context) ([]images.StoredImage, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return slices.Clone(e.images), nil
 }
 
-func (e *engine) Measure(_ context.Context, list []runtime.StoredImage) error {
+func (e *engine) Measure(_ context.Context, list []images.StoredImage) error {
 	for i := range list {
 		list[i].Pieces = e.sizes[list[i].Digest]
 	}
 	return nil
 }
 
-func (e *engine) NoteUnused(_ context.Context, image runtime.StoredImage, since time.Time) error {
+func (e *engine) NoteUnused(_ context.Context, image images.StoredImage, since time.Time) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for i := range e.images {
@@ -51,13 +51,13 @@ func (e *engine) NoteUnused(_ context.Context, image runtime.StoredImage, since 
 	return nil
 }
 
-func (e *engine) RemoveImages(_ context.Context, list []runtime.StoredImage, _ time.Time) (removed []runtime.StoredImage, _ error) {
+func (e *engine) RemoveImages(_ context.Context, list []images.StoredImage, _ time.Time) (removed []images.StoredImage, _ error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, image := range list {
 		if !e.pulled[image.Digest] {
 			removed = append(removed, image)
-			e.images = slices.DeleteFunc(e.images, func(i runtime.StoredImage) bool { return i.Digest == image.Digest })
+			e.images = slices.DeleteFunc(e.images, func(i images.StoredImage) bool { return i.Digest == image.Digest })
 		}
 	}
 	return removed, nil
@@ -94,7 +94,7 @@ func (o *output) KeptSize() int64 { return o.kept }
 func newKeeper(t *testing.T) (*Keeper, *engine) {
 	t.Helper()
 	e := &engine{
-		images: []runtime.StoredImage{
+		images: []images.StoredImage{
 			{Digest: "sha256:lost", Names: []string{"docker.io/library/lost:1"}, Pulled: true},
 			{Digest: "sha256:old", Names: []string{"docker.io/library/web@sha256:old"}, Pulled: true},
 			{Digest: "sha256:web", Names: []string{"docker.io/library/web:1"}, Pulled: true},

@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"context"
@@ -23,23 +23,24 @@ import (
 
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 // pushLarge pushes an image with a layer that containerd does not have yet, and returns this layer.
-func pushLarge(t *testing.T, l *lab, name string) v1.Layer {
+func pushLarge(t *testing.T, l *containerdlab.Lab, name string) v1.Layer {
 	t.Helper()
 	layer, err := random.Layer(4<<20, types.DockerLayer)
 	if err != nil {
 		t.Fatal(err)
 	}
-	image, err := actorImage(l.actor)
+	image, err := containerdlab.ActorImage(l.Actor)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if image, err = mutate.AppendLayers(image, layer); err != nil {
 		t.Fatal(err)
 	}
-	if err := l.push(name, image); err != nil {
+	if err := l.Push(name, image); err != nil {
 		t.Fatal(err)
 	}
 	return layer
@@ -47,7 +48,7 @@ func pushLarge(t *testing.T, l *lab, name string) v1.Layer {
 
 // A registry stops sending in the middle of a layer. The next try continues from there.
 func TestPullResumesAfterRegistryStoppedSending(t *testing.T) {
-	l := startLab(t)
+	l := containerdlab.Start(t)
 	layer := pushLarge(t, l, "silent:1")
 	digest, err := layer.Digest()
 	if err != nil {
@@ -62,7 +63,7 @@ func TestPullResumesAfterRegistryStoppedSending(t *testing.T) {
 	var ranges []string
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasSuffix(r.URL.Path, "/blobs/"+digest.String()) || r.Method != http.MethodGet {
-			shared.web.Config.Handler.ServeHTTP(w, r)
+			containerdlab.Start(t).Handler.ServeHTTP(w, r)
 			return
 		}
 		mu.Lock()
@@ -70,11 +71,11 @@ func TestPullResumesAfterRegistryStoppedSending(t *testing.T) {
 		ranges = append(ranges, r.Header.Get("Range"))
 		mu.Unlock()
 		if !first {
-			shared.web.Config.Handler.ServeHTTP(w, r)
+			containerdlab.Start(t).Handler.ServeHTTP(w, r)
 			return
 		}
 		whole := httptest.NewRecorder()
-		shared.web.Config.Handler.ServeHTTP(whole, r)
+		containerdlab.Start(t).Handler.ServeHTTP(whole, r)
 		w.Header().Set("Content-Length", strconv.FormatInt(size, 10))
 		_, _ = io.CopyN(w, whole.Body, size/2)
 		_ = http.NewResponseController(w).Flush()
@@ -108,7 +109,7 @@ func TestPullResumesAfterRegistryStoppedSending(t *testing.T) {
 }
 
 func TestPullFromRateLimitedRegistry(t *testing.T) {
-	l := startLab(t)
+	l := containerdlab.Start(t)
 	var requests atomic.Int32
 	registry := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		requests.Add(1)
@@ -147,7 +148,7 @@ func TestPullErrorOmitsURLQuery(t *testing.T) {
 // The agent tries the node's own login first, then the cluster's login, and then a pull without a
 // login.
 func TestPullWithClusterLogin(t *testing.T) {
-	l := startLab(t)
+	l := containerdlab.Start(t)
 	// Like Docker Hub, this registry requires a token for each request. A client without a login
 	// gets a token for public images. But a client with a wrong password gets no token.
 	const right = "right"
@@ -162,7 +163,7 @@ func TestPullWithClusterLogin(t *testing.T) {
 		case r.URL.Path == "/token":
 			fmt.Fprintf(w, `{"token": "given %s"}`, password)
 		case r.Header.Get("Authorization") == "Bearer given "+right, r.Header.Get("Authorization") != "" && strings.Contains(r.URL.Path, "public"):
-			shared.web.Config.Handler.ServeHTTP(w, r)
+			containerdlab.Start(t).Handler.ServeHTTP(w, r)
 		default:
 			w.Header().Set("WWW-Authenticate", `Bearer realm="`+proxy.URL+`/token",service="test"`)
 			w.WriteHeader(http.StatusUnauthorized)
@@ -203,7 +204,7 @@ func TestPullWithClusterLogin(t *testing.T) {
 				return "ann", c.cluster
 			}
 			tag := fmt.Sprint(c.image, ":", i)
-			if err := l.push(tag, l.image); err != nil {
+			if err := l.Push(tag, l.Image); err != nil {
 				t.Fatal(err)
 			}
 			_, err := openBench(t, o).Pull(t.Context(), host+"/"+tag, nil)

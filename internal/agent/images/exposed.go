@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"context"
@@ -13,13 +13,13 @@ import (
 
 // ExposedPort returns the lowest TCP port that an image exposes, or 0. The image must be on this
 // node, and must have the digest.
-func (r *Runtime) ExposedPort(ctx context.Context, image, digest string) (port uint32, err error) {
+func (s *Store) ExposedPort(ctx context.Context, image, digest string) (port uint32, err error) {
 	named, err := reference.ParseDockerRef(image)
 	if err != nil {
 		return 0, fmt.Errorf("read the name of image %q: %w", image, err)
 	}
-	err = r.do(ctx, func(ctx context.Context) error {
-		config, err := r.imageConfig(ctx, workload.Image{Name: named.String(), Digest: digest})
+	err = s.client.Do(ctx, func(ctx context.Context) error {
+		config, err := s.Config(ctx, workload.Image{Name: named.String(), Digest: digest})
 		if err == nil {
 			port = lowestExposedPort(config.ExposedPorts)
 		}

@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"context"
@@ -42,7 +42,7 @@ type growth struct {
 
 // room checks during a pull whether the disk has enough space for the image.
 type room struct {
-	*Runtime
+	*Store
 	layers []imagespec.Descriptor
 	config digest.Digest // empty while the sizes are not known
 	// download and unpack are the compressed sizes of the layers that must be downloaded, and of
@@ -63,7 +63,7 @@ func (r *room) Handler(next images.Handler) images.Handler {
 			r.layers = slices.DeleteFunc(slices.Clone(children), func(d imagespec.Descriptor) bool { return !images.IsLayerType(d.MediaType) })
 		case images.IsConfigType(part.MediaType):
 			if err = r.measure(ctx, part); err == nil {
-				err = r.check(r.images.growthOf(part.Digest))
+				err = r.check(r.cache.growthOf(part.Digest))
 			}
 		}
 		return children, err
@@ -130,7 +130,7 @@ func (r *room) exceeded(err error) error {
 		free -= min(free, r.download)
 	}
 	factor := min(free/r.unpack+1, maxGrowth)
-	r.images.noteGrowth(r.config, factor)
+	r.cache.noteGrowth(r.config, factor)
 	if short := r.check(factor); short != nil {
 		return short
 	}

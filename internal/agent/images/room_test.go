@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"archive/tar"
@@ -22,14 +22,15 @@ import (
 
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 const mib = 1 << 20
 
 // smallDisk returns the lab with another containerd, whose data is on a small disk of its own.
-func smallDisk(t *testing.T, size string) (l *lab, resize func(size string)) {
+func smallDisk(t *testing.T, size string) (l *containerdlab.Lab, resize func(size string)) {
 	t.Helper()
-	shared := startLab(t)
+	shared := containerdlab.Start(t)
 	dir := t.TempDir()
 	root := filepath.Join(dir, "root")
 	if err := unix.Mkdir(root, 0o700); err != nil {
@@ -43,19 +44,19 @@ func smallDisk(t *testing.T, size string) (l *lab, resize func(size string)) {
 	}
 	mount(0, size)
 	t.Cleanup(func() { _ = unix.Unmount(root, unix.MNT_DETACH) })
-	d, err := startDaemon(dir)
+	d, err := containerdlab.StartDaemon(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(d.kill)
+	t.Cleanup(d.Kill)
 	small := *shared
-	small.daemon = d
+	small.Daemon = d
 	return &small, func(size string) { mount(unix.MS_REMOUNT, size) }
 }
 
 // countDownloads starts a registry with the lab's images. The result `downloads` counts the
 // requests for a layer.
-func (l *lab) countDownloads(t *testing.T, layer v1.Layer) (host string, downloads *atomic.Int32) {
+func countDownloads(t *testing.T, l *containerdlab.Lab, layer v1.Layer) (host string, downloads *atomic.Int32) {
 	t.Helper()
 	digest, err := layer.Digest()
 	if err != nil {
@@ -66,7 +67,7 @@ func (l *lab) countDownloads(t *testing.T, layer v1.Layer) (host string, downloa
 		if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, "/blobs/"+digest.String()) {
 			downloads.Add(1)
 		}
-		shared.web.Config.Handler.ServeHTTP(w, r)
+		containerdlab.Start(t).Handler.ServeHTTP(w, r)
 	}))
 	t.Cleanup(registry.Close)
 	return strings.TrimPrefix(registry.URL, "http://"), downloads
@@ -78,19 +79,19 @@ func TestPullRefusesImageThatDoesNotFit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	image, err := mutate.AppendLayers(l.image, layer)
+	image, err := mutate.AppendLayers(l.Image, layer)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := l.push("large:1", image); err != nil {
+	if err := l.Push("large:1", image); err != nil {
 		t.Fatal(err)
 	}
-	host, downloads := l.countDownloads(t, layer)
+	host, downloads := countDownloads(t, l, layer)
 	b := openBench(t, testOptions(t, l))
 
 	_, err = b.Pull(t.Context(), host+"/large:1", nil)
 	why := reason.FromError(err)
-	if why.GetCode() != warrenv1.ReasonCode_REASON_CODE_DISK_FULL || why.GetDisk().GetFolder() != filepath.Join(l.dir, "root") ||
+	if why.GetCode() != warrenv1.ReasonCode_REASON_CODE_DISK_FULL || why.GetDisk().GetFolder() != filepath.Join(l.Dir, "root") ||
 		why.GetDisk().GetNeededBytes() < 50*mib || why.GetDisk().GetFreeBytes() > 40*mib || registryUnreachable(err) {
 		t.Errorf("got %v, %v", err, why)
 	}
@@ -110,17 +111,17 @@ func TestPullThatFillsDiskIsNotRepeated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	image, err := mutate.AppendLayers(l.image, layer)
+	image, err := mutate.AppendLayers(l.Image, layer)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if image, err = addLayer(image, imageFile{tar.Header{Name: "same", Mode: 0o644}, strings.Repeat("x", 60*mib)}); err != nil {
+	if image, err = containerdlab.AddLayer(image, containerdlab.File{Header: tar.Header{Name: "same", Mode: 0o644}, Text: strings.Repeat("x", 60*mib)}); err != nil {
 		t.Fatal(err)
 	}
-	if err := l.push("growing:1", image); err != nil {
+	if err := l.Push("growing:1", image); err != nil {
 		t.Fatal(err)
 	}
-	host, downloads := l.countDownloads(t, layer)
+	host, downloads := countDownloads(t, l, layer)
 	b := openBench(t, testOptions(t, l))
 
 	for range 3 {

@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"archive/tar"
@@ -18,6 +18,7 @@ import (
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 // upload pushes a blob in two parts, with an interruption between them.
@@ -46,9 +47,9 @@ func (b *bench) upload(content []byte) {
 
 func TestPushedImageRunsAfterInterruptedUploads(t *testing.T) {
 	b := newBench(t)
-	image, err := actorImage(b.lab.actor)
+	image, err := containerdlab.ActorImage(b.lab.Actor)
 	if err == nil {
-		image, err = addLayer(image, imageFile{tar.Header{Name: "pushed", Mode: 0o644}, rand.Text()})
+		image, err = containerdlab.AddLayer(image, containerdlab.File{Header: tar.Header{Name: "pushed", Mode: 0o644}, Text: rand.Text()})
 	}
 	if err != nil {
 		t.Fatal(err)

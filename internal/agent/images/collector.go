@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"context"
@@ -56,20 +56,23 @@ func (c *collector) run(ctx context.Context, collect func(context.Context)) {
 	}
 }
 
+// CollectSoon requests a garbage collection, because a container was removed. It does not block.
+func (s *Store) CollectSoon() { s.collector.poke() }
+
 // collectGarbage ends the leases of earlier agents and makes containerd delete everything that is
 // not referenced. The only way to request this from containerd is to delete a lease, so
 // collectGarbage creates a lease and deletes it.
-func (r *Runtime) collectGarbage(ctx context.Context) {
-	ctx = r.context(ctx)
-	manager := r.client.LeasesService()
-	err := r.endStaleLeases(ctx)
+func (s *Store) collectGarbage(ctx context.Context) {
+	ctx = s.client.Context(ctx)
+	manager := s.client.LeasesService()
+	err := s.endStaleLeases(ctx)
 	if err == nil {
 		var lease leases.Lease
-		if lease, err = manager.Create(ctx, r.leaseOptions()...); err == nil {
+		if lease, err = manager.Create(ctx, s.leaseOptions()...); err == nil {
 			err = manager.Delete(ctx, lease, leases.SynchronousDelete)
 		}
 	}
 	if err != nil && ctx.Err() == nil {
-		r.logger.Debug("containerd did not collect its garbage", "error", err)
+		s.logger.Debug("containerd did not collect its garbage", "error", err)
 	}
 }

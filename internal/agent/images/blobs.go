@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"context"
@@ -21,17 +21,17 @@ const contentType = "io.containerd.content.v1"
 
 // blobFolder returns the folder in which containerd stores blobs. docs/ops.md of containerd describes
 // it: `blobs` contains complete blobs, and `ingest` those that are being written.
-func (r *Runtime) blobFolder(ctx context.Context) (string, error) {
-	if known := r.contentFolder.Load(); known != nil {
+func (s *Store) blobFolder(ctx context.Context) (string, error) {
+	if known := s.contentFolder.Load(); known != nil {
 		return *known, nil
 	}
-	plugins, err := r.client.IntrospectionService().Plugins(ctx, "type=="+contentType)
+	plugins, err := s.client.IntrospectionService().Plugins(ctx, "type=="+contentType)
 	if err != nil {
 		return "", fmt.Errorf("find containerd's folder of blobs: %w", err)
 	}
 	for _, plugin := range plugins.GetPlugins() {
 		if root := plugin.GetExports()["root"]; root != "" {
-			r.contentFolder.Store(&root)
+			s.contentFolder.Store(&root)
 			return root, nil
 		}
 	}
@@ -39,29 +39,29 @@ func (r *Runtime) blobFolder(ctx context.Context) (string, error) {
 }
 
 // OpenBlob opens a blob of an image on this node. It returns also the blob's size.
-func (r *Runtime) OpenBlob(ctx context.Context, blob string) (imageshare.File, int64, error) {
+func (s *Store) OpenBlob(ctx context.Context, blob string) (imageshare.File, int64, error) {
 	sum, err := digest.Parse(blob)
 	if err != nil {
 		return nil, 0, err
 	}
-	ctx = r.context(ctx)
-	info, err := r.client.ContentStore().Info(ctx, sum)
+	ctx = s.client.Context(ctx)
+	info, err := s.client.ContentStore().Info(ctx, sum)
 	if err != nil {
 		return nil, 0, err
 	}
-	if folder, err := r.blobFolder(ctx); err == nil {
+	if folder, err := s.blobFolder(ctx); err == nil {
 		if file, err := os.Open(filepath.Join(folder, "blobs", sum.Algorithm().String(), sum.Encoded())); err == nil {
 			return file, info.Size, nil
 		}
 	}
-	reader, err := contentproxy.NewContentStore(r.client.Conn()).ReaderAt(ctx, imagespec.Descriptor{Digest: sum, Size: info.Size}) // slower
+	reader, err := contentproxy.NewContentStore(s.client.Conn()).ReaderAt(ctx, imagespec.Descriptor{Digest: sum, Size: info.Size}) // slower
 	return reader, info.Size, err
 }
 
 // OpenPart opens the file of a blob that containerd is writing. The file stays readable when the blob is
 // complete.
-func (r *Runtime) OpenPart(ctx context.Context, blob string) (imageshare.File, error) {
-	folder, err := r.blobFolder(r.context(ctx))
+func (s *Store) OpenPart(ctx context.Context, blob string) (imageshare.File, error) {
+	folder, err := s.blobFolder(s.client.Context(ctx))
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func (r *Runtime) OpenPart(ctx context.Context, blob string) (imageshare.File, e
 	for _, name := range names {
 		// The file contains the namespace, a number, and the key of remotes.MakeRefKey.
 		ref, err := os.ReadFile(name)
-		if err == nil && strings.HasPrefix(string(ref), r.options.Namespace+"/") && strings.HasSuffix(string(ref), blob) {
+		if err == nil && strings.HasPrefix(string(ref), s.options.Namespace+"/") && strings.HasSuffix(string(ref), blob) {
 			return os.Open(filepath.Join(filepath.Dir(name), "data"))
 		}
 	}
@@ -80,8 +80,8 @@ func (r *Runtime) OpenPart(ctx context.Context, blob string) (imageshare.File, e
 }
 
 // dropPart deletes what containerd has received of a blob, because it is wrong.
-func (r *Runtime) dropPart(ctx context.Context, blob string) {
-	store := r.client.ContentStore()
+func (s *Store) dropPart(ctx context.Context, blob string) {
+	store := s.client.ContentStore()
 	parts, err := store.ListStatuses(ctx)
 	for _, part := range parts {
 		if strings.HasSuffix(part.Ref, blob) {
@@ -89,6 +89,6 @@ func (r *Runtime) dropPart(ctx context.Context, blob string) {
 		}
 	}
 	if err != nil {
-		r.logger.Warn("cannot delete the wrong content of a part of an image", "blob", blob, "error", err)
+		s.logger.Warn("cannot delete the wrong content of a part of an image", "blob", blob, "error", err)
 	}
 }

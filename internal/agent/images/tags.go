@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"context"
@@ -46,29 +46,29 @@ func isUnconfirmed(image images.Image) bool {
 
 // confirmTag stores an image that was pulled by its digest also with the name `tag`, if the registry
 // has this image under the tag. Tasks do not wait for the answer. The tag may be empty.
-func (r *Runtime) confirmTag(tag string, image images.Image) {
+func (s *Store) confirmTag(tag string, image images.Image) {
 	named, err := reference.ParseNormalizedNamed(tag)
 	if err != nil {
 		return
 	}
-	r.confirming.Go(func() {
-		if found, err := r.lookUpTag(r.open, named); err == nil && found == image.Target.Digest {
-			r.noteTag(r.open, tag, image.Name)
+	s.confirming.Go(func() {
+		if found, err := s.lookUpTag(s.open, named); err == nil && found == image.Target.Digest {
+			s.noteTag(s.open, tag, image.Name)
 		}
 	})
 }
 
 // noteTag stores the image with the name `pinned` also with the name `tag`, after the registry has
 // confirmed this. The image can be used without the tag, so noteTag only logs an error.
-func (r *Runtime) noteTag(ctx context.Context, tag, pinned string) {
-	err := r.do(ctx, func(ctx context.Context) error { return r.storeTag(ctx, tag, pinned) })
+func (s *Store) noteTag(ctx context.Context, tag, pinned string) {
+	err := s.client.Do(ctx, func(ctx context.Context) error { return s.storeTag(ctx, tag, pinned) })
 	if err != nil && !errdefs.IsNotFound(err) && ctx.Err() == nil {
-		r.logger.Warn("cannot store the tag of an image", "tag", tag, "image", pinned, "error", err)
+		s.logger.Warn("cannot store the tag of an image", "tag", tag, "image", pinned, "error", err)
 	}
 }
 
-func (r *Runtime) storeTag(ctx context.Context, tag, pinned string) error {
-	store := r.client.ImageService()
+func (s *Store) storeTag(ctx context.Context, tag, pinned string) error {
+	store := s.client.ImageService()
 	image, err := store.Get(ctx, pinned)
 	if err != nil {
 		return err
@@ -92,10 +92,10 @@ func (r *Runtime) storeTag(ctx context.Context, tag, pinned string) error {
 }
 
 // lookUpTag asks the registry for the digest of a tag.
-func (r *Runtime) lookUpTag(ctx context.Context, tag reference.Named) (digest.Digest, error) {
-	ctx, cancel := context.WithTimeout(r.context(ctx), tagTime)
+func (s *Store) lookUpTag(ctx context.Context, tag reference.Named) (digest.Digest, error) {
+	ctx, cancel := context.WithTimeout(s.client.Context(ctx), tagTime)
 	defer cancel()
-	ctx, transfer := r.registries.Begin(ctx, r.client.ContentStore(), nil, func(string) {})
+	ctx, transfer := s.registries.Begin(ctx, s.client.ContentStore(), nil, func(string) {})
 	defer transfer.End()
 	_, found, err := transfer.Registry(ctx).Resolve(ctx, tag.String())
 	for accessRefused(err) && transfer.NextLogin(ctx, reference.Domain(tag)) {
@@ -107,10 +107,10 @@ func (r *Runtime) lookUpTag(ctx context.Context, tag reference.Named) (digest.Di
 // moved returns the name REPOSITORY@DIGEST of the registry's image for a tag, if it differs from the
 // node's image. It returns an empty string if the node must use its own image, because the registry
 // has the same image, does not answer, or refuses access.
-func (r *Runtime) moved(ctx context.Context, tag reference.Named, has digest.Digest) string {
-	found, err := r.lookUpTag(ctx, tag)
+func (s *Store) moved(ctx context.Context, tag reference.Named, has digest.Digest) string {
+	found, err := s.lookUpTag(ctx, tag)
 	if err != nil {
-		r.logger.Info("the registry does not report what a tag means; using the node's own image", "image", tag.String(), "digest", has, "error", withoutQueryError{err})
+		s.logger.Info("the registry does not report what a tag means; using the node's own image", "image", tag.String(), "digest", has, "error", withoutQueryError{err})
 		return ""
 	}
 	if found == has {

@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"cmp"
@@ -29,6 +29,9 @@ const (
 	labelConfirmed   = "warren.confirmed"    // the name is a tag, and the registry had this image under it
 	labelPushedAt    = "warren.pushed-at"    // when a user pushed it, until the managers decide about its copies
 )
+
+// LabelDigest is the label of a container that has the digest of its image.
+const LabelDigest = "warren.image.digest"
 
 // newPushTime is how long a node keeps an image that a user has pushed to it, if the managers do not
 // ask for this. Usually they do within a second, and a new leader after ten seconds.
@@ -73,10 +76,10 @@ func FullName(image string) string {
 }
 
 // Images returns the images on this node, sorted by name. It does not set their field Pieces.
-func (r *Runtime) Images(ctx context.Context) ([]StoredImage, error) {
+func (s *Store) Images(ctx context.Context) ([]StoredImage, error) {
 	var records []images.Image
-	err := r.do(ctx, func(ctx context.Context) (err error) {
-		records, err = r.client.ImageService().List(ctx)
+	err := s.client.Do(ctx, func(ctx context.Context) (err error) {
+		records, err = s.client.ImageService().List(ctx)
 		return err
 	})
 	if err != nil {
@@ -113,22 +116,22 @@ func (r *Runtime) Images(ctx context.Context) ([]StoredImage, error) {
 }
 
 // Measure sets the field Pieces of the images in list.
-func (r *Runtime) Measure(ctx context.Context, list []StoredImage) error {
-	err := r.do(ctx, func(ctx context.Context) error {
+func (s *Store) Measure(ctx context.Context, list []StoredImage) error {
+	err := s.client.Do(ctx, func(ctx context.Context) error {
 		blobs, layers := map[digest.Digest]int64{}, map[string]int64{}
-		err := r.client.ContentStore().Walk(ctx, func(info content.Info) error {
+		err := s.client.ContentStore().Walk(ctx, func(info content.Info) error {
 			blobs[info.Digest] = info.Size
 			return nil
 		})
 		if err != nil {
 			return err
 		}
-		if err := r.eachSnapshot(ctx, snapshots.KindCommitted, func(name string, bytes int64) { layers[name] = bytes }); err != nil {
+		if err := s.eachSnapshot(ctx, snapshots.KindCommitted, func(name string, bytes int64) { layers[name] = bytes }); err != nil {
 			return err
 		}
 		for i := range list {
 			list[i].Pieces = map[string]int64{}
-			if err := r.pieces(ctx, list[i].target, blobs, layers, list[i].Pieces); err != nil {
+			if err := s.pieces(ctx, list[i].target, blobs, layers, list[i].Pieces); err != nil {
 				return err
 			}
 		}
@@ -142,16 +145,16 @@ func (r *Runtime) Measure(ctx context.Context, list []StoredImage) error {
 
 // pieces looks up the sizes of a blob and of all blobs that it refers to, and stores them in the
 // map `into`. It ignores blobs that are not on this node, such as those for other platforms.
-func (r *Runtime) pieces(ctx context.Context, at imagespec.Descriptor, blobs map[digest.Digest]int64, layers map[string]int64, into map[string]int64) error {
+func (s *Store) pieces(ctx context.Context, at imagespec.Descriptor, blobs map[digest.Digest]int64, layers map[string]int64, into map[string]int64) error {
 	size, here := blobs[at.Digest]
 	if !here || into[at.Digest.String()] != 0 {
 		return nil
 	}
 	into[at.Digest.String()] = size
 	if images.IsConfigType(at.MediaType) {
-		return r.layers(ctx, at, layers, into)
+		return s.layers(ctx, at, layers, into)
 	}
-	children, err := images.Children(ctx, r.client.ContentStore(), at)
+	children, err := images.Children(ctx, s.client.ContentStore(), at)
 	if errdefs.IsNotFound(err) { // removed a moment ago
 		return nil
 	}
@@ -159,7 +162,7 @@ func (r *Runtime) pieces(ctx context.Context, at imagespec.Descriptor, blobs map
 		return err
 	}
 	for _, child := range children {
-		if err := r.pieces(ctx, child, blobs, layers, into); err != nil {
+		if err := s.pieces(ctx, child, blobs, layers, into); err != nil {
 			return err
 		}
 	}
@@ -168,8 +171,8 @@ func (r *Runtime) pieces(ctx context.Context, at imagespec.Descriptor, blobs map
 
 // layers stores the sizes of an image's unpacked layers in the map `into`. The parameter `config`
 // refers to the image's configuration, which contains the names of the layers.
-func (r *Runtime) layers(ctx context.Context, config imagespec.Descriptor, layers, into map[string]int64) error {
-	blob, err := content.ReadBlob(ctx, r.client.ContentStore(), config)
+func (s *Store) layers(ctx context.Context, config imagespec.Descriptor, layers, into map[string]int64) error {
+	blob, err := content.ReadBlob(ctx, s.client.ContentStore(), config)
 	if errdefs.IsNotFound(err) || errors.Is(err, inputlimit.ErrTooLarge) { // such an image is never unpacked
 		return nil
 	}
@@ -190,8 +193,8 @@ func (r *Runtime) layers(ctx context.Context, config imagespec.Descriptor, layer
 }
 
 // eachSnapshot calls the function `tell` with the name and size of each snapshot of the given kind.
-func (r *Runtime) eachSnapshot(ctx context.Context, kind snapshots.Kind, tell func(name string, bytes int64)) error {
-	snapshotter := r.client.SnapshotService(r.options.Snapshotter)
+func (s *Store) eachSnapshot(ctx context.Context, kind snapshots.Kind, tell func(name string, bytes int64)) error {
+	snapshotter := s.client.SnapshotService(s.options.Snapshotter)
 	var names []string
 	err := snapshotter.Walk(ctx, func(_ context.Context, info snapshots.Info) error {
 		if info.Kind == kind {
@@ -217,10 +220,10 @@ func (r *Runtime) eachSnapshot(ctx context.Context, kind snapshots.Kind, tell fu
 
 // Written returns the number of containers, and how many bytes they have written to their root file
 // systems.
-func (r *Runtime) Written(ctx context.Context) (containers int, bytes int64, err error) {
-	err = r.do(ctx, func(ctx context.Context) error {
+func (s *Store) Written(ctx context.Context) (containers int, bytes int64, err error) {
+	err = s.client.Do(ctx, func(ctx context.Context) error {
 		containers, bytes = 0, 0
-		return r.eachSnapshot(ctx, snapshots.KindActive, func(_ string, size int64) {
+		return s.eachSnapshot(ctx, snapshots.KindActive, func(_ string, size int64) {
 			containers++
 			bytes += size
 		})
@@ -232,13 +235,13 @@ func (r *Runtime) Written(ctx context.Context) (containers int, bytes int64, err
 }
 
 // ContainersImages returns the digests and names of the images of all containers, running or not.
-func (r *Runtime) ContainersImages(ctx context.Context) (map[string]bool, error) {
+func (s *Store) ContainersImages(ctx context.Context) (map[string]bool, error) {
 	used := map[string]bool{}
-	err := r.do(ctx, func(ctx context.Context) error {
-		records, err := r.client.ContainerService().List(ctx)
+	err := s.client.Do(ctx, func(ctx context.Context) error {
+		records, err := s.client.ContainerService().List(ctx)
 		for _, record := range records {
 			used[record.Image] = true
-			used[record.Labels[labelDigest]] = true
+			used[record.Labels[LabelDigest]] = true
 		}
 		return err
 	})
@@ -249,44 +252,33 @@ func (r *Runtime) ContainersImages(ctx context.Context) (map[string]bool, error)
 	return used, nil
 }
 
-// Disk returns the size and the free space, in bytes, of the file system with images and
-// containers.
-func (r *Runtime) Disk(ctx context.Context) (total, free uint64, err error) {
-	var found disk
-	err = r.do(ctx, func(ctx context.Context) (err error) {
-		found, err = r.findDisk(ctx)
-		return err
-	})
-	return found.total, found.free, err
-}
-
 // NoteUnused records since when no task uses an image. The zero time means that a task uses the
 // image.
-func (r *Runtime) NoteUnused(ctx context.Context, image StoredImage, since time.Time) error {
+func (s *Store) NoteUnused(ctx context.Context, image StoredImage, since time.Time) error {
 	value := ""
 	if !since.IsZero() {
 		value = since.UTC().Format(time.RFC3339Nano)
 	}
-	return r.label(ctx, image, labelUnusedSince, value)
+	return s.label(ctx, image, labelUnusedSince, value)
 }
 
 // NoteCopy records whether the managers want the node to keep an image.
-func (r *Runtime) NoteCopy(ctx context.Context, image StoredImage, keep bool) error {
+func (s *Store) NoteCopy(ctx context.Context, image StoredImage, keep bool) error {
 	value := ""
 	if keep {
 		value = "true"
 	}
-	if err := r.label(ctx, image, labelCopy, value); err != nil || !image.JustPushed {
+	if err := s.label(ctx, image, labelCopy, value); err != nil || !image.JustPushed {
 		return err
 	}
-	return r.label(ctx, image, labelPushedAt, "")
+	return s.label(ctx, image, labelPushedAt, "")
 }
 
 // label sets a label of all names of an image. An empty value removes the label.
-func (r *Runtime) label(ctx context.Context, image StoredImage, label, value string) error {
+func (s *Store) label(ctx context.Context, image StoredImage, label, value string) error {
 	for _, name := range image.Names {
-		err := r.do(ctx, func(ctx context.Context) error {
-			_, err := r.client.ImageService().Update(ctx, images.Image{Name: name, Labels: map[string]string{label: value}}, "labels."+label)
+		err := s.client.Do(ctx, func(ctx context.Context) error {
+			_, err := s.client.ImageService().Update(ctx, images.Image{Name: name, Labels: map[string]string{label: value}}, "labels."+label)
 			return err
 		})
 		if err != nil && !errdefs.IsNotFound(err) {
@@ -299,12 +291,12 @@ func (r *Runtime) label(ctx context.Context, image StoredImage, label, value str
 // RemoveImages removes images. It waits until their space is freed and returns the removed images.
 // The parameter `decided` is the time of the decision: images that a task has requested since then
 // are kept.
-func (r *Runtime) RemoveImages(ctx context.Context, list []StoredImage, decided time.Time) ([]StoredImage, error) {
+func (s *Store) RemoveImages(ctx context.Context, list []StoredImage, decided time.Time) ([]StoredImage, error) {
 	var removed []StoredImage
 	var failed error
-	r.spare.releaseIfFull()
+	s.spare.releaseIfFull()
 	for _, image := range list {
-		gone, err := r.removeImage(ctx, image, decided)
+		gone, err := s.removeImage(ctx, image, decided)
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("remove image %s: %w", image.Names[0], err))
 		} else if gone {
@@ -312,24 +304,24 @@ func (r *Runtime) RemoveImages(ctx context.Context, list []StoredImage, decided 
 		}
 	}
 	if len(removed) > 0 {
-		r.collectGarbage(ctx)
+		s.collectGarbage(ctx)
 	}
 	return removed, failed
 }
 
 // removeImage removes all names of an image. Existing containers keep their layers.
-func (r *Runtime) removeImage(ctx context.Context, image StoredImage, decided time.Time) (gone bool, err error) {
+func (s *Store) removeImage(ctx context.Context, image StoredImage, decided time.Time) (gone bool, err error) {
 	// Forget the image even if it keeps a name or has a new one by now. What is cached about the
 	// image is then loaded again.
-	defer r.images.forget(image.Digest)
+	defer s.cache.forget(image.Digest)
 	for _, name := range image.Names {
-		unlock, err := r.images.lock(ctx, name)
+		unlock, err := s.cache.lock(ctx, name)
 		if err != nil {
 			return false, err
 		}
-		wanted := r.images.requestedSince(name, decided)
+		wanted := s.cache.requestedSince(name, decided)
 		if !wanted {
-			err = r.do(ctx, func(ctx context.Context) error { return r.client.ImageService().Delete(ctx, name) })
+			err = s.client.Do(ctx, func(ctx context.Context) error { return s.client.ImageService().Delete(ctx, name) })
 		}
 		unlock()
 		if wanted {

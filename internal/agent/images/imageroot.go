@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"context"
@@ -16,29 +16,29 @@ import (
 // With these flags, unmount(2) returns at once, even while files are open.
 const detach = unix.MNT_DETACH | unix.UMOUNT_NOFOLLOW
 
-// withImage mounts an image's files read-only, calls `read` with the path of the mount, and
+// WithFiles mounts an image's files read-only, calls `read` with the path of the mount, and
 // unmounts them.
-func (r *Runtime) withImage(ctx context.Context, config *imageConfig, id string, read func(root string) error) error {
+func (s *Store) WithFiles(ctx context.Context, config *Config, id string, read func(root string) error) error {
 	// The lease protects the view, which is a read-only snapshot of the image, from containerd's
 	// garbage collector. If the agent crashes, the garbage collector removes the view after the
 	// lease has ended.
-	ctx, done, err := r.withLease(ctx)
+	ctx, done, err := s.withLease(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
-	snapshotter := r.client.SnapshotService(r.options.Snapshotter)
+	snapshotter := s.client.SnapshotService(s.options.Snapshotter)
 	key := id + "-view"
-	view, err := snapshotter.View(ctx, key, config.chainID)
+	view, err := snapshotter.View(ctx, key, config.ChainID)
 	if errdefs.IsAlreadyExists(err) {
 		view, err = snapshotter.Mounts(ctx, key)
 	}
 	if err != nil {
 		return fmt.Errorf("read the files of the image: %w", err)
 	}
-	err = r.withMounted(view, id, read)
+	err = s.withMounted(view, id, read)
 	if removeErr := snapshotter.Remove(ctx, key); removeErr != nil {
-		r.logger.Debug("a view of an image was left to the garbage collector", "error", removeErr)
+		s.logger.Debug("a view of an image was left to the garbage collector", "error", removeErr)
 	}
 	return err
 }
@@ -47,8 +47,8 @@ func (r *Runtime) withImage(ctx context.Context, config *imageConfig, id string,
 // view. The mount point is in imageRoots. So if this process is killed, unmountImages of the next
 // agent finds the mount. withMounted does not use the temporary mounts of containerd's library,
 // because the folder for their mount points is one setting for the whole process.
-func (r *Runtime) withMounted(view []mount.Mount, id string, read func(root string) error) (err error) {
-	root := filepath.Join(r.imageRoots(), id)
+func (s *Store) withMounted(view []mount.Mount, id string, read func(root string) error) (err error) {
+	root := filepath.Join(s.imageRoots(), id)
 	if err := os.MkdirAll(root, 0o700); err != nil {
 		return fmt.Errorf("read the files of the image: %w", err)
 	}
@@ -64,16 +64,16 @@ func (r *Runtime) withMounted(view []mount.Mount, id string, read func(root stri
 }
 
 // imageRoots returns the folder with the mount points of images.
-func (r *Runtime) imageRoots() string { return filepath.Join(r.options.StateDir, "images") }
+func (s *Store) imageRoots() string { return filepath.Join(s.options.StateDir, "images") }
 
 // unmountImages unmounts the images that a killed agent has left mounted.
-func (r *Runtime) unmountImages() error {
-	left, err := os.ReadDir(r.imageRoots())
+func (s *Store) unmountImages() error {
+	left, err := os.ReadDir(s.imageRoots())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	for _, entry := range left {
-		err = errors.Join(err, unmountImage(filepath.Join(r.imageRoots(), entry.Name())))
+		err = errors.Join(err, unmountImage(filepath.Join(s.imageRoots(), entry.Name())))
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"bytes"
@@ -22,7 +22,7 @@ import (
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sys/unix"
 
-	"github.com/cuemby/warren/internal/agent/runtime/pull"
+	"github.com/cuemby/warren/internal/agent/images/pull"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -55,7 +55,7 @@ type uploads struct {
 // Upload is a blob that a user is pushing.
 type Upload struct {
 	id     string
-	of     *Runtime
+	of     *Store
 	writer content.Writer
 	offset int64
 	// unchecked is how many bytes have arrived since the last check of the free space.
@@ -75,9 +75,9 @@ var ErrUploadBusy = errors.New("another client uploads the same data now")
 var errReplaced = errors.New("another connection continues the upload")
 
 // pushContext returns a context whose new blobs the lease of today's pushes protects.
-func (r *Runtime) pushContext(ctx context.Context) (context.Context, error) {
+func (s *Store) pushContext(ctx context.Context) (context.Context, error) {
 	lease := leases.Lease{ID: fmt.Sprint(uploadPrefix, time.Now().Unix()/int64(pushDay/time.Second))}
-	_, err := r.client.LeasesService().Create(ctx, leases.WithID(lease.ID), leases.WithExpiration(pushLeaseExpiry), leases.WithLabel(labelPush, "true"))
+	_, err := s.client.LeasesService().Create(ctx, leases.WithID(lease.ID), leases.WithExpiration(pushLeaseExpiry), leases.WithLabel(labelPush, "true"))
 	if err != nil && !errdefs.IsAlreadyExists(err) {
 		return nil, fmt.Errorf("protect pushed blobs from the garbage collector: %w", err)
 	}
@@ -86,10 +86,10 @@ func (r *Runtime) pushContext(ctx context.Context) (context.Context, error) {
 
 // AwaitUpload waits until no stream writes to an upload. It returns ErrUploadBusy if a stream continues
 // to send data.
-func (r *Runtime) AwaitUpload(ctx context.Context, id string) error {
-	r.uploads.mu.Lock()
-	busy := r.uploads.open[id]
-	r.uploads.mu.Unlock()
+func (s *Store) AwaitUpload(ctx context.Context, id string) error {
+	s.uploads.mu.Lock()
+	busy := s.uploads.open[id]
+	s.uploads.mu.Unlock()
 	if busy == nil {
 		return nil
 	}
@@ -119,27 +119,27 @@ func (r *Runtime) AwaitUpload(ctx context.Context, id string) error {
 
 // OpenUpload opens an upload, which is empty if it is new. The caller must close it. The returned context
 // ends when another stream replaces the caller's.
-func (r *Runtime) OpenUpload(ctx context.Context, id string) (*Upload, context.Context, error) {
-	if err := r.AwaitUpload(ctx, id); err != nil {
+func (s *Store) OpenUpload(ctx context.Context, id string) (*Upload, context.Context, error) {
+	if err := s.AwaitUpload(ctx, id); err != nil {
 		return nil, nil, err
 	}
-	ctx, cancel := context.WithCancelCause(r.context(ctx))
-	u := &Upload{id: id, of: r, cancel: cancel, closed: make(chan struct{}), lastData: time.Now()}
-	r.uploads.mu.Lock()
-	if r.uploads.open[id] != nil {
-		r.uploads.mu.Unlock()
+	ctx, cancel := context.WithCancelCause(s.client.Context(ctx))
+	u := &Upload{id: id, of: s, cancel: cancel, closed: make(chan struct{}), lastData: time.Now()}
+	s.uploads.mu.Lock()
+	if s.uploads.open[id] != nil {
+		s.uploads.mu.Unlock()
 		cancel(nil)
 		return nil, nil, ErrUploadBusy
 	}
-	r.uploads.open[id] = u
-	r.uploads.mu.Unlock()
-	err := r.do(ctx, func(ctx context.Context) error {
-		leased, err := r.pushContext(ctx)
+	s.uploads.open[id] = u
+	s.uploads.mu.Unlock()
+	err := s.client.Do(ctx, func(ctx context.Context) error {
+		leased, err := s.pushContext(ctx)
 		if err != nil {
 			return err
 		}
 		// If the last run of the agent was killed, containerd needs a moment to notice this.
-		u.writer, err = content.OpenWriter(leased, r.client.ContentStore(), content.WithRef(uploadPrefix+id))
+		u.writer, err = content.OpenWriter(leased, s.client.ContentStore(), content.WithRef(uploadPrefix+id))
 		return err
 	})
 	if err == nil {
@@ -180,7 +180,7 @@ func (u *Upload) Commit(ctx context.Context, expected digest.Digest) (wrong dige
 	u.mu.Lock()
 	u.committing = true // on a busy disk, this takes long
 	u.mu.Unlock()
-	ctx = u.of.context(ctx)
+	ctx = u.of.client.Context(ctx)
 	status, err := u.writer.Status() // also returns the current digest
 	if err != nil {
 		return "", err
@@ -216,12 +216,12 @@ func (u *Upload) Close() (err error) {
 }
 
 // UploadOffset returns how many bytes of an upload are stored. It is 0 if the upload does not exist.
-func (r *Runtime) UploadOffset(ctx context.Context, id string) (offset int64, err error) {
-	if err := r.AwaitUpload(ctx, id); err != nil {
+func (s *Store) UploadOffset(ctx context.Context, id string) (offset int64, err error) {
+	if err := s.AwaitUpload(ctx, id); err != nil {
 		return 0, err
 	}
-	err = r.do(ctx, func(ctx context.Context) error {
-		status, err := r.client.ContentStore().Status(ctx, uploadPrefix+id)
+	err = s.client.Do(ctx, func(ctx context.Context) error {
+		status, err := s.client.ContentStore().Status(ctx, uploadPrefix+id)
 		offset = status.Offset
 		return err
 	})
@@ -232,18 +232,18 @@ func (r *Runtime) UploadOffset(ctx context.Context, id string) (offset int64, er
 }
 
 // DeleteUpload deletes an upload with its data.
-func (r *Runtime) DeleteUpload(ctx context.Context, id string) error {
-	if err := r.AwaitUpload(ctx, id); err != nil {
+func (s *Store) DeleteUpload(ctx context.Context, id string) error {
+	if err := s.AwaitUpload(ctx, id); err != nil {
 		return err
 	}
-	return r.do(ctx, func(ctx context.Context) error { return r.deleteUpload(ctx, id) })
+	return s.client.Do(ctx, func(ctx context.Context) error { return s.deleteUpload(ctx, id) })
 }
 
 // deleteUpload deletes the data of an upload after its writer was closed. containerd may still write to the
 // folder for a moment, and then cannot remove it.
-func (r *Runtime) deleteUpload(ctx context.Context, id string) error {
+func (s *Store) deleteUpload(ctx context.Context, id string) error {
 	for pause := 5 * time.Millisecond; ; pause *= 2 {
-		err := r.client.ContentStore().Abort(ctx, uploadPrefix+id)
+		err := s.client.ContentStore().Abort(ctx, uploadPrefix+id)
 		if err == nil || errdefs.IsNotFound(err) {
 			return nil
 		}
@@ -273,8 +273,8 @@ func (e *NoRoomError) Error() string {
 }
 
 // CheckPushRoom returns a *NoRoomError if the disk would be almost full after this many bytes were pushed.
-func (r *Runtime) CheckPushRoom(ctx context.Context, size uint64) error {
-	folder, err := r.blobFolder(r.context(ctx))
+func (s *Store) CheckPushRoom(ctx context.Context, size uint64) error {
+	folder, err := s.blobFolder(s.client.Context(ctx))
 	if err != nil {
 		return err
 	}
@@ -293,17 +293,17 @@ func checkPushRoom(folder string, d disk, size uint64) error {
 }
 
 // pushLeases returns the leases of pushes.
-func (r *Runtime) pushLeases(ctx context.Context) ([]leases.Lease, error) {
-	all, err := r.client.LeasesService().List(ctx)
+func (s *Store) pushLeases(ctx context.Context) ([]leases.Lease, error) {
+	all, err := s.client.LeasesService().List(ctx)
 	return slices.DeleteFunc(all, func(l leases.Lease) bool { return l.Labels[labelPush] == "" }), err
 }
 
 // PendingPushes returns the size of all data that was pushed to this node and belongs to no image yet. A push
 // also leases the blobs of other images that it uses.
-func (r *Runtime) PendingPushes(ctx context.Context) (pending uint64, err error) {
-	err = r.do(ctx, func(ctx context.Context) error {
+func (s *Store) PendingPushes(ctx context.Context) (pending uint64, err error) {
+	err = s.client.Do(ctx, func(ctx context.Context) error {
 		pending = 0
-		store := r.client.ContentStore()
+		store := s.client.ContentStore()
 		unfinished, err := store.ListStatuses(ctx, "")
 		if err != nil {
 			return err
@@ -313,13 +313,13 @@ func (r *Runtime) PendingPushes(ctx context.Context) (pending uint64, err error)
 				pending += uint64(status.Offset)
 			}
 		}
-		all, err := r.pushLeases(ctx)
+		all, err := s.pushLeases(ctx)
 		if err != nil {
 			return err
 		}
-		seen := r.heldBlobs()
+		seen := s.heldBlobs()
 		for _, lease := range all {
-			resources, err := r.client.LeasesService().ListResources(ctx, lease)
+			resources, err := s.client.LeasesService().ListResources(ctx, lease)
 			if err != nil && !errdefs.IsNotFound(err) {
 				return err
 			}
@@ -339,9 +339,9 @@ func (r *Runtime) PendingPushes(ctx context.Context) (pending uint64, err error)
 }
 
 // heldBlobs returns the digests of the blobs that belong to images on this node.
-func (r *Runtime) heldBlobs() map[string]bool {
+func (s *Store) heldBlobs() map[string]bool {
 	held := map[string]bool{}
-	images, _, _ := r.Held()
+	images, _, _ := s.Held()
 	for _, image := range images {
 		for sum := range slices.Chunk(image.GetBlobs(), digest.SHA256.Size()) {
 			held[digest.NewDigestFromBytes(digest.SHA256, sum).String()] = true
@@ -355,10 +355,10 @@ const contentResource = "content"
 
 // HoldBlobs returns those of the blobs that this node has. It protects them for a day, so that a push can
 // rely on them.
-func (r *Runtime) HoldBlobs(ctx context.Context, digests []string) (found []*warrenv1.ImageBlob, err error) {
-	err = r.do(ctx, func(ctx context.Context) error {
+func (s *Store) HoldBlobs(ctx context.Context, digests []string) (found []*warrenv1.ImageBlob, err error) {
+	err = s.client.Do(ctx, func(ctx context.Context) error {
 		found = nil
-		leased, err := r.pushContext(ctx)
+		leased, err := s.pushContext(ctx)
 		if err != nil {
 			return err
 		}
@@ -369,12 +369,12 @@ func (r *Runtime) HoldBlobs(ctx context.Context, digests []string) (found []*war
 				continue // no blob has this name
 			}
 			// Protect the blob first. Otherwise, it could be deleted after it was found.
-			if err := r.client.LeasesService().AddResource(ctx, leases.Lease{ID: id}, leases.Resource{ID: text, Type: contentResource}); err != nil {
+			if err := s.client.LeasesService().AddResource(ctx, leases.Lease{ID: id}, leases.Resource{ID: text, Type: contentResource}); err != nil {
 				return err
 			}
-			info, err := r.client.ContentStore().Info(ctx, parsed)
+			info, err := s.client.ContentStore().Info(ctx, parsed)
 			if errdefs.IsNotFound(err) {
-				err = r.client.LeasesService().DeleteResource(ctx, leases.Lease{ID: id}, leases.Resource{ID: text, Type: contentResource})
+				err = s.client.LeasesService().DeleteResource(ctx, leases.Lease{ID: id}, leases.Resource{ID: text, Type: contentResource})
 			} else if err == nil {
 				found = append(found, &warrenv1.ImageBlob{Digest: text, SizeBytes: uint64(info.Size)})
 			}
@@ -390,14 +390,14 @@ func (r *Runtime) HoldBlobs(ctx context.Context, digests []string) (found []*war
 // StoreManifest stores a manifest or an index, if this node has all its blobs. If it is a whole image,
 // the image gets the name REPOSITORY@DIGEST, and belongs to those that the node deletes when they are
 // no longer needed.
-func (r *Runtime) StoreManifest(ctx context.Context, p *warrenv1.StoreManifestPurpose) (result *warrenv1.StoredManifest, err error) {
+func (s *Store) StoreManifest(ctx context.Context, p *warrenv1.StoreManifestPurpose) (result *warrenv1.StoredManifest, err error) {
 	target := imagespec.Descriptor{MediaType: p.GetMediaType(), Digest: digest.Digest(p.GetDigest()), Size: int64(len(p.GetManifest()))}
-	err = r.do(ctx, func(ctx context.Context) error {
-		leased, err := r.pushContext(ctx)
+	err = s.client.Do(ctx, func(ctx context.Context) error {
+		leased, err := s.pushContext(ctx)
 		if err != nil {
 			return err
 		}
-		store := r.client.ContentStore()
+		store := s.client.ContentStore()
 		if err := content.WriteBlob(leased, store, uploadPrefix+target.Digest.Encoded(), bytes.NewReader(p.GetManifest()), target); err != nil {
 			return err
 		}
@@ -406,38 +406,38 @@ func (r *Runtime) StoreManifest(ctx context.Context, p *warrenv1.StoreManifestPu
 		if err := walk.add(leased, target); err != nil || len(result.GetMissing()) > 0 || !p.GetImage() {
 			return err
 		}
-		if err := r.storePushed(ctx, p.GetRepository()+"@"+p.GetDigest(), target); err != nil {
+		if err := s.storePushed(ctx, p.GetRepository()+"@"+p.GetDigest(), target); err != nil {
 			return err
 		}
-		return r.releaseBlobs(ctx, result.GetBlobs())
+		return s.releaseBlobs(ctx, result.GetBlobs())
 	})
 	return result, err
 }
 
 // storePushed gives a pushed image its name, and protects it until the managers decide about its copies.
-func (r *Runtime) storePushed(ctx context.Context, name string, target imagespec.Descriptor) error {
-	r.images.noteRequest(name) // a removal that was decided before must not delete the name
-	if err := r.images.settled(ctx, name); err != nil {
+func (s *Store) storePushed(ctx context.Context, name string, target imagespec.Descriptor) error {
+	s.cache.noteRequest(name) // a removal that was decided before must not delete the name
+	if err := s.cache.settled(ctx, name); err != nil {
 		return err
 	}
 	labels := map[string]string{labelPulled: "true", labelPushedAt: time.Now().UTC().Format(time.RFC3339Nano)}
 	record := images.Image{Name: name, Target: target, Labels: labels}
-	_, err := r.client.ImageService().Create(ctx, record)
+	_, err := s.client.ImageService().Create(ctx, record)
 	if errdefs.IsAlreadyExists(err) {
-		_, err = r.client.ImageService().Update(ctx, record, "labels."+labelPushedAt)
+		_, err = s.client.ImageService().Update(ctx, record, "labels."+labelPushedAt)
 	}
 	return err
 }
 
 // releaseBlobs removes blobs from the leases of pushes, because they belong to an image now.
-func (r *Runtime) releaseBlobs(ctx context.Context, blobs []*warrenv1.ImageBlob) error {
-	all, err := r.pushLeases(ctx)
+func (s *Store) releaseBlobs(ctx context.Context, blobs []*warrenv1.ImageBlob) error {
+	all, err := s.pushLeases(ctx)
 	if err != nil {
 		return err
 	}
 	for _, lease := range all {
 		for _, blob := range blobs {
-			err := r.client.LeasesService().DeleteResource(ctx, lease, leases.Resource{ID: blob.GetDigest(), Type: contentResource})
+			err := s.client.LeasesService().DeleteResource(ctx, lease, leases.Resource{ID: blob.GetDigest(), Type: contentResource})
 			if err != nil && !errdefs.IsNotFound(err) {
 				return err
 			}

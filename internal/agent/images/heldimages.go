@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"context"
@@ -57,70 +57,73 @@ func notify(c chan struct{}) {
 // Held returns the images that this node has completely for at least one platform, and artifacts such as
 // signatures that it has completely, sorted by digest. It also returns the images of SetMissing. The caller
 // must not change them. The result `known` is false until WatchImages has listed the images.
-func (r *Runtime) Held() (list []*warrenv1.HeldImage, missing []*warrenv1.MissingImage, known bool) {
-	r.held.mu.Lock()
-	defer r.held.mu.Unlock()
-	return r.held.list, r.held.missing, r.held.known
+func (s *Store) Held() (list []*warrenv1.HeldImage, missing []*warrenv1.MissingImage, known bool) {
+	s.held.mu.Lock()
+	defer s.held.mu.Unlock()
+	return s.held.list, s.held.missing, s.held.known
 }
 
 // SetMissing sets the images that this node should keep but cannot get.
-func (r *Runtime) SetMissing(missing []*warrenv1.MissingImage) {
-	r.held.mu.Lock()
-	r.held.missing = missing
-	r.held.mu.Unlock()
-	notify(r.held.changed)
+func (s *Store) SetMissing(missing []*warrenv1.MissingImage) {
+	s.held.mu.Lock()
+	s.held.missing = missing
+	s.held.mu.Unlock()
+	notify(s.held.changed)
 }
 
 // HeldChanged returns a channel that is readable when the result of Held has changed.
-func (r *Runtime) HeldChanged() <-chan struct{} { return r.held.changed }
+func (s *Store) HeldChanged() <-chan struct{} { return s.held.changed }
 
-// WatchImages keeps the result of Held up to date until ctx ends. It needs the events that Events
-// receives.
-func (r *Runtime) WatchImages(ctx context.Context) {
+// NoteChange tells WatchImages that containerd's images may have changed.
+func (s *Store) NoteChange() { s.held.poke() }
+
+// WatchImages keeps the result of Held up to date until ctx ends. The receiver of containerd's events
+// must call NoteChange.
+func (s *Store) WatchImages(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-r.held.stale:
+		case <-s.held.stale:
 		}
 		var list []*warrenv1.HeldImage
-		err := r.do(ctx, func(ctx context.Context) (err error) {
-			list, err = r.listHeld(ctx)
+		err := s.client.Do(ctx, func(ctx context.Context) (err error) {
+			list, err = s.listHeld(ctx)
 			return err
 		})
 		if err != nil {
 			if ctx.Err() == nil {
-				r.logger.Warn("the managers do not know all changes of this node's images until the next change", "error", err)
+				s.logger.Warn("the managers do not know all changes of this node's images until the next change", "error", err)
 			}
 			continue
 		}
-		r.held.mu.Lock()
-		r.held.list, r.held.known = list, true
-		r.held.mu.Unlock()
-		notify(r.held.changed)
+		s.held.mu.Lock()
+		s.held.list, s.held.known = list, true
+		s.held.mu.Unlock()
+		notify(s.held.changed)
 	}
 }
 
-func (r *Runtime) listHeld(ctx context.Context) ([]*warrenv1.HeldImage, error) {
-	records, err := r.client.ImageService().List(ctx)
+func (s *Store) listHeld(ctx context.Context) ([]*warrenv1.HeldImage, error) {
+	records, err := s.client.ImageService().List(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list images: %w", err)
 	}
 	sizes := map[digest.Digest]int64{}
-	if err := r.client.ContentStore().Walk(ctx, func(info content.Info) error {
+	if err := s.client.ContentStore().Walk(ctx, func(info content.Info) error {
 		sizes[info.Digest] = info.Size
 		return nil
 	}); err != nil {
 		return nil, fmt.Errorf("list the parts of images: %w", err)
 	}
-	before := r.held.parts
-	r.held.parts = make(map[digest.Digest]parts, len(before))
+	before := s.held.parts
+	s.held.parts = make(map[digest.Digest]parts, len(before))
 	held := map[digest.Digest]*warrenv1.HeldImage{}
 	for _, record := range records {
 		target := record.Target.Digest
 		image := held[target]
 		if image == nil {
-			found := completeParts{sizes: sizes, blobs: map[digest.Digest]bool{}, read: func(at imagespec.Descriptor) (parts, error) { return r.readParts(ctx, at, before) }}
+			found := completeParts{sizes: sizes, blobs: map[digest.Digest]bool{}, read: func(at imagespec.Descriptor) (parts, error) { return s.readParts(ctx, at, before) }}
 			if _, err := found.add(record.Target); err != nil {
 				return nil, fmt.Errorf("read the description of image %s: %w", record.Name, err)
 			}
@@ -140,25 +143,25 @@ func (r *Runtime) listHeld(ctx context.Context) ([]*warrenv1.HeldImage, error) {
 }
 
 // readParts returns what an index or a manifest refers to.
-func (r *Runtime) readParts(ctx context.Context, at imagespec.Descriptor, before map[digest.Digest]parts) (parts, error) {
+func (s *Store) readParts(ctx context.Context, at imagespec.Descriptor, before map[digest.Digest]parts) (parts, error) {
 	known, is := before[at.Digest]
 	if !is {
 		var err error
-		if known.children, err = images.Children(ctx, r.client.ContentStore(), at); err != nil {
+		if known.children, err = images.Children(ctx, s.client.ContentStore(), at); err != nil {
 			return parts{}, err
 		}
 		if images.IsManifestType(at.MediaType) {
 			for _, child := range known.children {
 				if images.IsConfigType(child.MediaType) {
 					// A manifest of something else than a program, such as a signature, has no architecture.
-					if platform, err := images.ConfigPlatform(ctx, r.client.ContentStore(), child); err == nil && platform.Architecture != "" && platform.OS != "unknown" {
+					if platform, err := images.ConfigPlatform(ctx, s.client.ContentStore(), child); err == nil && platform.Architecture != "" && platform.OS != "unknown" {
 						known.platform = platforms.Format(platforms.Normalize(platform))
 					}
 				}
 			}
 		}
 	}
-	r.held.parts[at.Digest] = known
+	s.held.parts[at.Digest] = known
 	return known, nil
 }
 

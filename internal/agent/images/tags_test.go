@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"net/http/httptest"
@@ -12,17 +12,18 @@ import (
 
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 // pushVersion pushes an image that differs from the images of all other versions, and returns its
 // digest.
-func (l *lab) pushVersion(t *testing.T, name, version string) string {
+func pushVersion(t *testing.T, l *containerdlab.Lab, name, version string) string {
 	t.Helper()
-	image, err := mutate.Config(l.image, v1.Config{Entrypoint: []string{"/bin/actor"}, Env: []string{"VERSION=" + version}})
+	image, err := mutate.Config(l.Image, v1.Config{Entrypoint: []string{"/bin/actor"}, Env: []string{"VERSION=" + version}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := l.push(name, image); err != nil {
+	if err := l.Push(name, image); err != nil {
 		t.Fatal(err)
 	}
 	digest, err := image.Digest()
@@ -33,9 +34,9 @@ func (l *lab) pushVersion(t *testing.T, name, version string) string {
 }
 
 func TestPullTagIfRegistryIsAway(t *testing.T) {
-	l := startLab(t)
+	l := containerdlab.Start(t)
 	b := openBench(t, testOptions(t, l))
-	registry := httptest.NewServer(shared.web.Config.Handler)
+	registry := httptest.NewServer(containerdlab.Start(t).Handler)
 	defer registry.Close()
 	image := strings.TrimPrefix(registry.URL, "http://") + "/tagged:1"
 	pull := func(name, want string) {
@@ -45,11 +46,11 @@ func TestPullTagIfRegistryIsAway(t *testing.T) {
 		}
 		b.confirming.Wait()
 	}
-	first := l.pushVersion(t, "tagged:1", "first")
+	first := pushVersion(t, l, "tagged:1", "first")
 	pull(image+"@"+first, first) // tasks request images like this if warrenctl has resolved the tag
-	second := l.pushVersion(t, "tagged:1", "second")
+	second := pushVersion(t, l, "tagged:1", "second")
 	pull(image, second) // the registry decides what the tag means
-	third := l.pushVersion(t, "tagged:1", "third")
+	third := pushVersion(t, l, "tagged:1", "third")
 	pull(image+"@"+third, third)
 	pull(image+"@"+first, first) // an older task starts again
 
@@ -77,14 +78,14 @@ func TestPullTagIfRegistryIsAway(t *testing.T) {
 
 // A user writes the digest of the own image behind the tag of somebody else's image.
 func TestTagsComeOnlyFromRegistry(t *testing.T) {
-	l := startLab(t)
+	l := containerdlab.Start(t)
 	b := openBench(t, testOptions(t, l))
-	registry := httptest.NewServer(shared.web.Config.Handler)
+	registry := httptest.NewServer(containerdlab.Start(t).Handler)
 	defer registry.Close()
 	repository := strings.TrimPrefix(registry.URL, "http://") + "/bank"
-	genuine := l.pushVersion(t, "bank:1", "genuine")
-	l.pushVersion(t, "bank:2", "not pulled")
-	first, second, third := l.pushVersion(t, "bank:a", "a"), l.pushVersion(t, "bank:b", "b"), l.pushVersion(t, "bank:c", "c")
+	genuine := pushVersion(t, l, "bank:1", "genuine")
+	pushVersion(t, l, "bank:2", "not pulled")
+	first, second, third := pushVersion(t, l, "bank:a", "a"), pushVersion(t, l, "bank:b", "b"), pushVersion(t, l, "bank:c", "c")
 	for _, name := range []string{":1@" + genuine, ":1@" + first, ":2@" + second, ":3@" + genuine} {
 		if _, err := b.Pull(t.Context(), repository+name, nil); err != nil {
 			t.Fatal(err)
@@ -96,7 +97,7 @@ func TestTagsComeOnlyFromRegistry(t *testing.T) {
 	}
 	b.confirming.Wait()
 	// An older agent has stored two tags without asking the registry, which has only the second one.
-	l.pushVersion(t, "bank:6", "genuine")
+	pushVersion(t, l, "bank:6", "genuine")
 	record, err := b.client.ImageService().Get(b.context(t.Context()), repository+"@"+first)
 	for _, tag := range []string{":5", ":6"} {
 		if record.Name = repository + tag; err == nil {
@@ -121,12 +122,12 @@ func TestTagsComeOnlyFromRegistry(t *testing.T) {
 // A user has stored an image on the node. Its name may belong to somebody else in a registry.
 func TestPullUsesImageOfUserWithoutRegistry(t *testing.T) {
 	b := newBench(t)
-	digest := b.lab.pushVersion(t, "imported:1", "registry")
+	digest := pushVersion(t, b.lab, "imported:1", "registry")
 	image, err := b.client.ImageService().Get(b.context(t.Context()), b.image.Name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	image.Name, image.Labels = b.lab.registry+"/imported:1", nil
+	image.Name, image.Labels = b.lab.Registry+"/imported:1", nil
 	if _, err := b.client.ImageService().Create(b.context(t.Context()), image); err != nil {
 		t.Fatal(err)
 	}

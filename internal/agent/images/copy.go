@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"context"
@@ -72,27 +72,27 @@ func (c *runningCopies) cancel(name string) {
 // Copy gets an image that no task needs: all its blobs, or only those for the platform of the node. The
 // name must contain the digest. Copy does not unpack the layers. It fails if a task needs the image in the
 // meantime.
-func (r *Runtime) Copy(ctx context.Context, image string, whole bool) error {
+func (s *Store) Copy(ctx context.Context, image string, whole bool) error {
 	named, err := reference.ParseDockerRef(image)
 	if err != nil {
 		return fmt.Errorf("copy image %q: %w", image, err)
 	}
 	name := named.String()
-	unlock, err := r.images.lock(ctx, name)
+	unlock, err := s.cache.lock(ctx, name)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	ctx, stop := context.WithCancelCause(ctx)
-	defer r.copies.start(name, stop)()
-	err = r.do(ctx, func(ctx context.Context) error {
-		_, err := r.pull(ctx, named, func(string) {}, transferKind{copy: true, whole: whole, tag: tagOf(image)})
+	defer s.copies.start(name, stop)()
+	err = s.client.Do(ctx, func(ctx context.Context) error {
+		_, err := s.pull(ctx, named, func(string) {}, transferKind{copy: true, whole: whole, tag: tagOf(image)})
 		if err == nil {
 			return nil
 		}
-		if _, missing := r.client.ImageService().Get(context.WithoutCancel(ctx), name); missing == nil {
+		if _, missing := s.client.ImageService().Get(context.WithoutCancel(ctx), name); missing == nil {
 			// The task found the image, so no pull follows that would use what has arrived and release it.
-			r.copies.release(name)
+			s.copies.release(name)
 		}
 		return err
 	})
@@ -107,9 +107,9 @@ func (r *Runtime) Copy(ctx context.Context, image string, whole bool) error {
 
 // CheckRoom returns an error if less than the given part of the disk would be free after an image with
 // this compressed size was stored.
-func (r *Runtime) CheckRoom(ctx context.Context, size uint64, free float64) error {
-	return r.do(ctx, func(ctx context.Context) error {
-		disk, err := r.findDisk(ctx)
+func (s *Store) CheckRoom(ctx context.Context, size uint64, free float64) error {
+	return s.client.Do(ctx, func(ctx context.Context) error {
+		disk, err := s.findDisk(ctx)
 		if err != nil {
 			return err
 		}

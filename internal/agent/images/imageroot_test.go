@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"errors"
@@ -9,26 +9,7 @@ import (
 	"testing"
 
 	"github.com/containerd/containerd/v2/core/mount"
-
-	"github.com/cuemby/warren/internal/agent/logs"
 )
-
-// openAlone opens a runtime without containerd, like an agent whose containerd is down.
-func openAlone(t *testing.T, stateDir string) *Runtime { return openWithKeeper(t, stateDir, nil) }
-
-func openWithKeeper(t *testing.T, stateDir string, kept Keeper) *Runtime {
-	t.Helper()
-	store, err := logs.Open(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	r, err := Open(t.Context(), Options{Address: filepath.Join(t.TempDir(), "nobody.sock"), StateDir: stateDir, Logs: store, Keeper: kept})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { r.Close() })
-	return r
-}
 
 // imageView returns a folder with an image's files and the mounts for it, like a snapshotter's view
 // of a single layer.

@@ -1,4 +1,4 @@
-package runtime
+package images
 
 import (
 	"context"
@@ -25,13 +25,14 @@ import (
 	"github.com/cuemby/warren/internal/agent/imageshare"
 	"github.com/cuemby/warren/internal/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 // nodes are several nodes with their own containerd, which give each other images. The test is their
 // manager.
 type nodes struct {
 	t    testing.TB
-	lab  *lab
+	lab  *containerdlab.Lab
 	ca   *pki.CA
 	port uint16
 
@@ -52,7 +53,7 @@ type sharingNode struct {
 
 func newNodes(t testing.TB) *nodes {
 	t.Helper()
-	l := startLab(t)
+	l := containerdlab.Start(t)
 	ca, err := pki.NewCA("cluster", time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -73,11 +74,11 @@ func (n *nodes) add(name string) *sharingNode {
 		n.t.Fatal(err)
 	}
 	n.t.Cleanup(func() { os.RemoveAll(dir) })
-	containerd, err := startDaemon(dir)
+	containerd, err := containerdlab.StartDaemon(dir)
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	n.t.Cleanup(containerd.kill)
+	n.t.Cleanup(containerd.Kill)
 	n.mu.Lock()
 	addr := fmt.Sprintf("127.0.0.%d", len(n.addrs)+2)
 	n.addrs[name] = addr
@@ -87,13 +88,13 @@ func (n *nodes) add(name string) *sharingNode {
 		Logger: slog.New(slog.NewTextHandler(n.t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
 	o := testOptions(n.t, n.lab)
-	o.Address, o.Share = containerd.address, share
+	o.Address, o.Share = containerd.Address, share
 	b := openBench(n.t, o)
 	ctx, cancel := context.WithCancel(context.Background())
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
-		share.Serve(ctx, b.Runtime, testNetwork(addr))
+		share.Serve(ctx, b.Store, testNetwork(addr))
 	}()
 	n.t.Cleanup(func() {
 		cancel()
@@ -197,11 +198,12 @@ type slowRegistry struct {
 }
 
 func newSlowRegistry(t testing.TB) *slowRegistry {
+	l := containerdlab.Start(t)
 	r := &slowRegistry{blobs: map[string]int{}, ranges: map[string]string{}}
 	r.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		_, digest, is := strings.Cut(request.URL.Path, "/blobs/")
 		if !is || request.Method != http.MethodGet {
-			shared.web.Config.Handler.ServeHTTP(w, request)
+			l.Handler.ServeHTTP(w, request)
 			return
 		}
 		r.mu.Lock()
@@ -212,7 +214,7 @@ func newSlowRegistry(t testing.TB) *slowRegistry {
 		paused := r.paused
 		r.mu.Unlock()
 		whole := httptest.NewRecorder()
-		shared.web.Config.Handler.ServeHTTP(whole, request)
+		l.Handler.ServeHTTP(whole, request)
 		maps.Copy(w.Header(), whole.Header())
 		w.WriteHeader(whole.Code)
 		if paused != nil && whole.Body.Len() > 1<<20 {
@@ -252,11 +254,7 @@ func TestPullFromOtherNodeWithoutRegistry(t *testing.T) {
 	if second.image.Digest != pulled.Digest {
 		t.Errorf("got %v, want %v", second.image, pulled)
 	}
-	c := second.container("copy", "show")
-	second.run(c)
-	if exit := second.exit(c.ID); exit.Code != 0 {
-		t.Errorf("the program ended with %d", exit.Code)
-	}
+	second.wantUnpacked()
 }
 
 // A node keeps a copy for other nodes, without unpacked layers. A task of it can start without the
@@ -266,7 +264,7 @@ func TestCopyServesTaskWithoutRegistry(t *testing.T) {
 	registry := newSlowRegistry(t)
 	n.locate = func(string, *warrenv1.LocateBlob) string { return "" }
 	node := n.add("node")
-	digest := imageDigest(t, n.lab.image)
+	digest := imageDigest(t, n.lab.Image)
 	image := registry.host() + "/test:1@" + digest
 	if err := node.Copy(t.Context(), image, false); err != nil {
 		t.Fatal(err)
@@ -292,9 +290,7 @@ func TestCopyServesTaskWithoutRegistry(t *testing.T) {
 	if node.image, err = node.Pull(t.Context(), image, nil); err != nil {
 		t.Fatal(err)
 	}
-	c := node.container("copy", "show")
-	node.run(c)
-	node.exit(c.ID)
+	node.wantUnpacked()
 }
 
 // If a task needs an image while the node gets a copy of it, the task's pull continues with what has
