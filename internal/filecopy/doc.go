@@ -4,7 +4,7 @@
 //
 // FindSource and FindDestination find out what a path means, with the rules of `docker cp`. Send
 // writes an archive of the source, and Receive creates the files of an archive at the destination.
-// Writer is the part of Send that the backups of volumes use too.
+// Writer and Extractor are the parts of Send and Receive that the backups of volumes use too.
 //
 // Neither end trusts the other, and programs can change the files in the meantime. So the package
 // resolves the path that the user has named once, with an Opener that never leaves the container.

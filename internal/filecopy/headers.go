@@ -15,25 +15,22 @@ const (
 	maxHeaderBytes  = 32 << 20
 )
 
-// Reader is a tar.Reader that limits the size of the headers of all folders together.
-type Reader struct {
+// reader is a tar.Reader that limits the size of the headers of all folders together.
+type reader struct {
 	*tar.Reader
 	in    countingReader
 	extra int64 // see maxHeaderBytes
 }
 
-// NewReader returns a Reader of an archive.
-func NewReader(from io.Reader) *Reader {
-	r := &Reader{in: countingReader{Reader: from}}
+// newReader returns a reader of an archive.
+func newReader(from io.Reader) *reader {
+	r := &reader{in: countingReader{Reader: from}}
 	r.Reader = tar.NewReader(&r.in)
 	return r
 }
 
-// Offset returns how many bytes of the archive were read.
-func (r *Reader) Offset() int64 { return r.in.count }
-
 // Next is like tar.Reader.Next.
-func (r *Reader) Next() (*tar.Header, error) {
+func (r *reader) Next() (*tar.Header, error) {
 	before := r.in.count
 	h, err := r.Reader.Next()
 	if err == nil && h.Typeflag == tar.TypeDir {

@@ -43,8 +43,8 @@ func (p parts) readable() parts {
 	return p
 }
 
-// IsSparse reports whether the file of an entry has holes.
-func IsSparse(h *tar.Header) bool {
+// isSparse reports whether the file of an entry has holes.
+func isSparse(h *tar.Header) bool {
 	return h.Typeflag == tar.TypeGNUSparse || h.PAXRecords[sparsePrefix+"major"] != "" || h.PAXRecords[sparsePrefix+"map"] != ""
 }
 

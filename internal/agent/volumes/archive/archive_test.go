@@ -24,6 +24,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sys/unix"
+
+	"github.com/cuemby/warren/internal/filecopy"
 )
 
 // describeTree returns a line for each file below dir: everything that an archive must preserve.
@@ -271,7 +273,7 @@ func TestExtractRefusesInvalidArchives(t *testing.T) {
 			parent := t.TempDir()
 			dir := filepath.Join(parent, "volume")
 			must(t, os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(parent, "secret"), []byte("secret"), 0o600))
-			if _, err := Extract(t.Context(), dir, bytes.NewReader(archive), false); !errors.Is(err, ErrInvalid) {
+			if _, err := Extract(t.Context(), dir, bytes.NewReader(archive), false); !errors.Is(err, filecopy.ErrInvalid) {
 				t.Errorf("got %v, want ErrInvalid", err)
 			}
 			checkOutside(t, parent)

@@ -11,5 +11,5 @@
 //
 // The package trusts neither the archive nor the folder: tasks can replace a folder by a symbolic
 // link at any time. So it opens files only below the folder, with os.Root, and never follows a
-// symbolic link at the end of a path.
+// symbolic link at the end of a path. filecopy.Extractor checks the paths in an archive.
 package archive

@@ -14,7 +14,6 @@ import (
 	"math"
 	"os"
 	"path"
-	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -27,49 +26,39 @@ import (
 	"github.com/cuemby/warren/internal/inputlimit"
 )
 
-// ErrInvalid means that an archive cannot be used. The text of an error with ErrInvalid says why.
-var ErrInvalid = errors.New("the archive cannot be used")
-
-func invalidf(format string, args ...any) error {
-	return fmt.Errorf("%w: %w", ErrInvalid, fmt.Errorf(format, args...))
-}
-
-// Result describes the files that an archive contained.
-type Result struct{ Files, Bytes int64 }
-
-const (
-	// copyBytes is the size of the buffer for the contents of files.
-	copyBytes  = 1 << 20
-	blockBytes = 512 // of a tar archive
-)
+// copyBytes is the size of the buffer for the contents of files.
+const copyBytes = 1 << 20
 
 // maxWindow limits the memory that an archive can make the decoder allocate. It is the window of
 // `zstd --long`, and more than any level uses without that option.
 const maxWindow = 128 << 20
 
 // Extract creates the files of an archive in the folder `dir`, which must be empty. The archive is
-// a tar file, which may be compressed with gzip or zstd. Extract fails with ErrInvalid if the
-// archive is damaged or incomplete; the folder then has some of the files.
+// a tar file, which may be compressed with gzip or zstd. Extract fails with filecopy.ErrInvalid
+// if the archive is damaged or incomplete; the folder then has some of the files.
 //
 // The parameter `changes` is set if the archive comes from a ChangePacker.
-func Extract(ctx context.Context, dir string, from io.Reader, changes bool) (Result, error) {
+func Extract(ctx context.Context, dir string, from io.Reader, changes bool) (filecopy.Result, error) {
 	plain, closeReader, err := Decompress(from)
 	if err != nil {
-		return Result{}, err
+		return filecopy.Result{}, err
 	}
 	defer closeReader()
 	root, err := os.OpenRoot(dir)
 	if err != nil {
-		return Result{}, err
+		return filecopy.Result{}, err
 	}
 	// Set the usual mode of a new volume, which programs of all users can open. The archive may
 	// have no entry for the folder itself.
 	if err := os.Chmod(dir, 0o755); err != nil {
-		return Result{}, errors.Join(err, root.Close())
+		return filecopy.Result{}, errors.Join(err, root.Close())
 	}
-	x := &extractor{root: root, changes: changes, buffer: make([]byte, copyBytes), folders: map[string]*tar.Header{}}
+	x := &extractor{changes: changes, folders: map[string]*tar.Header{}}
+	x.Extractor = filecopy.Extractor{
+		Root: root, Buffer: make([]byte, copyBytes), FollowLinks: true, RequireEnd: true, Global: x.checkSpace,
+	}
 	err = x.all(ctx, plain)
-	return x.result, errors.Join(err, x.leave(), root.Close())
+	return x.Result, errors.Join(err, x.leave(), root.Close())
 }
 
 // Decompress returns a reader of the tar file in an archive, which may be compressed with gzip or
@@ -82,7 +71,7 @@ func Decompress(from io.Reader) (io.Reader, func(), error) {
 	}
 	switch {
 	case len(head) == 0:
-		return nil, nil, invalidf("it is empty")
+		return nil, nil, filecopy.Invalidf("it is empty")
 	case bytes.HasPrefix(head, []byte{0x28, 0xb5, 0x2f, 0xfd}):
 		decoder, err := zstd.NewReader(in, zstd.WithDecoderMaxWindow(maxWindow), zstd.WithDecoderConcurrency(encoders))
 		if err != nil {
@@ -92,13 +81,13 @@ func Decompress(from io.Reader) (io.Reader, func(), error) {
 	case bytes.HasPrefix(head, []byte{0x1f, 0x8b}):
 		decoder, err := gzip.NewReader(in)
 		if err != nil {
-			return nil, nil, invalidf("%w", err)
+			return nil, nil, filecopy.Invalidf("%w", err)
 		}
 		return invalidReader{decoder}, func() {}, nil
 	}
 	for magic, program := range map[string]string{"BZh": "bzip2", "\xfd7zXZ\x00": "xz", "PK\x03\x04": "unzip"} {
 		if bytes.HasPrefix(head, []byte(magic)) {
-			return nil, nil, invalidf("its compression is not supported: decompress it with %s first", program)
+			return nil, nil, filecopy.Invalidf("its compression is not supported: decompress it with %s first", program)
 		}
 	}
 	return in, func() {}, nil
@@ -114,59 +103,30 @@ func (r invalidReader) Read(b []byte) (int, error) {
 		err = inputlimit.TooLarge("the window of its compression", maxWindow)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		err = fmt.Errorf("%w: %w", ErrInvalid, err)
+		err = fmt.Errorf("%w: %w", filecopy.ErrInvalid, err)
 	}
 	return n, err
 }
 
-// extractor extracts one archive.
+// extractor creates the entries of one archive, with all their metadata.
 type extractor struct {
-	root    *os.Root
+	filecopy.Extractor
 	changes bool
-	buffer  []byte
-	result  Result
 	// folders contains the folders whose owners, modes and times are set at the end, because new
 	// files change the times.
 	folders map[string]*tar.Header
-	// dir is the open folder at the path dirName. Most files are in the same folder as the previous
-	// one.
-	dir     *os.File
-	dirName string
-	written int // how much space was used since the free space was checked
+	dir     *os.File // Dir as a file, for system calls that os.Root lacks
+	written int      // how much space was used since the free space was checked
 }
 
 func (x *extractor) all(ctx context.Context, from io.Reader) error {
-	archive := filecopy.NewReader(from)
-	for {
-		before := archive.Offset()
-		h, err := archive.Next()
-		if errors.Is(err, io.EOF) {
-			// A complete archive ends with blocks of zeros. tar.Reader also accepts an archive
-			// without them, but such an archive may have been cut off after a file.
-			if archive.Offset()-before < blockBytes {
-				return invalidf("its end is missing")
-			}
-			break
+	if err := x.Each(ctx, from, func(e filecopy.Entry) error {
+		if err := x.create(ctx, e); err != nil {
+			return fmt.Errorf("extract %s: %w", e.Name, err)
 		}
-		if err != nil {
-			return readError(err)
-		}
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		if h.Typeflag == tar.TypeXGlobalHeader {
-			if err := x.checkSpace(h.PAXRecords[recordSize]); err != nil {
-				return err
-			}
-			continue
-		}
-		if err := x.entry(ctx, h, archive); err != nil {
-			return fmt.Errorf("extract %s: %w", h.Name, err)
-		}
-	}
-	// The checksum of a compressed archive is at its end, so read the archive to the end.
-	if _, err := io.Copy(io.Discard, from); err != nil {
-		return readError(err)
+		return nil
+	}); err != nil {
+		return err
 	}
 	for name, h := range x.folders {
 		if err := x.describeFolder(name, h); err != nil {
@@ -177,16 +137,16 @@ func (x *extractor) all(ctx context.Context, from io.Reader) error {
 }
 
 // checkSpace returns an error if the disk has less free space than the files of a ChangePacker use.
-// The parameter `size` is the value of recordSize.
-func (x *extractor) checkSpace(size string) error {
+func (x *extractor) checkSpace(global *tar.Header) error {
+	size := global.PAXRecords[recordSize]
 	if !x.changes || size == "" {
 		return nil
 	}
 	needed, err := strconv.ParseUint(size, 10, 64)
 	if err != nil {
-		return invalidf("%q is no size", size)
+		return filecopy.Invalidf("%q is no size", size)
 	}
-	dir, err := x.root.Open(".")
+	dir, err := x.Root.Open(".")
 	if err != nil {
 		return err
 	}
@@ -244,41 +204,13 @@ func (x *extractor) write(file *os.File, b []byte, at int64) error {
 	return nil
 }
 
-func readError(err error) error {
-	if errors.Is(err, tar.ErrHeader) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return invalidf("it is not a tar archive, or it is damaged or incomplete: %w", err)
-	}
-	return err
-}
-
-// localName returns the path of an entry below the folder.
-func localName(name string) (string, error) {
-	if strings.ContainsRune(name, 0) {
-		return "", invalidf("%q is no file name", name)
-	}
-	local := strings.TrimLeft(name, "/") // as GNU tar does
-	if local == "" {
-		local = "."
-	}
-	if !filepath.IsLocal(local) {
-		return "", invalidf("the path %q leads out of the volume", name)
-	}
-	return path.Clean(local), nil
-}
-
-func (x *extractor) entry(ctx context.Context, h *tar.Header, content io.Reader) error {
-	name, err := localName(h.Name)
-	if err != nil {
-		return err
-	}
+func (x *extractor) create(ctx context.Context, e filecopy.Entry) (err error) {
+	name, h := e.Path, e.Header
 	if x.changes && h.PAXRecords[recordRemoved] != "" {
 		return x.remove(name)
 	}
 	if h.Typeflag == tar.TypeDir {
 		return x.folder(name, h)
-	}
-	if name == "." {
-		return invalidf("it has a file in place of the volume's folder")
 	}
 	base := path.Base(name)
 	if err := x.enter(path.Dir(name)); err != nil {
@@ -286,19 +218,23 @@ func (x *extractor) entry(ctx context.Context, h *tar.Header, content io.Reader)
 	}
 	patch := x.changes && h.PAXRecords[recordPatch] != ""
 	if !patch || h.PAXRecords[recordCreate] != "" {
-		x.result.Files++
+		x.Result.Files++
 		if err := x.free(name); err != nil {
 			return err
 		}
 	}
+	if e.IsFile() && patch {
+		return x.patch(ctx, base, h, e.Content)
+	}
+	if e.IsFile() {
+		return x.file(ctx, base, e)
+	}
 	switch h.Typeflag {
-	case tar.TypeReg, tar.TypeRegA, tar.TypeCont, tar.TypeGNUSparse: //nolint:staticcheck // old archives have TypeRegA
-		if patch {
-			return x.patch(ctx, base, h, content)
-		}
-		return x.file(ctx, base, h, content)
 	case tar.TypeLink:
-		return x.link(base, h.Linkname)
+		if err := x.Link(e); err != nil {
+			return unusable(fmt.Errorf("create a hard link to %s: %w", h.Linkname, err))
+		}
+		return nil
 	case tar.TypeSymlink:
 		err = unix.Symlinkat(h.Linkname, x.fd(), base)
 	case tar.TypeFifo:
@@ -309,11 +245,11 @@ func (x *extractor) entry(ctx context.Context, h *tar.Header, content io.Reader)
 			kind = unix.S_IFBLK
 		}
 		if h.Devmajor < 0 || h.Devmajor > math.MaxUint32 || h.Devminor < 0 || h.Devminor > math.MaxUint32 {
-			return invalidf("there is no device %d:%d", h.Devmajor, h.Devminor)
+			return filecopy.Invalidf("there is no device %d:%d", h.Devmajor, h.Devminor)
 		}
 		err = unix.Mknodat(x.fd(), base, kind|0o600, int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor)))) //nolint:gosec // checked above
 	default:
-		return invalidf("entries of type %q are not supported", h.Typeflag)
+		return filecopy.Invalidf("entries of type %q are not supported", h.Typeflag)
 	}
 	if err != nil {
 		return err
@@ -321,46 +257,34 @@ func (x *extractor) entry(ctx context.Context, h *tar.Header, content io.Reader)
 	return describe(x.dir, base, h)
 }
 
-// enter opens a folder in the volume. It creates the folder if the archive has files in it, but no
-// entry for the folder itself.
+// enter opens a folder in the volume as x.dir.
 func (x *extractor) enter(name string) error {
-	if x.dir != nil && x.dirName == name {
-		return nil
-	}
-	if err := x.leave(); err != nil {
-		return err
-	}
-	const open = os.O_RDONLY | unix.O_DIRECTORY
-	dir, err := x.root.OpenFile(name, open, 0)
-	if errors.Is(err, fs.ErrNotExist) {
-		if err = x.root.MkdirAll(name, 0o755); err == nil {
-			dir, err = x.root.OpenFile(name, open, 0)
-		}
+	before := x.Dir
+	err := x.Enter(name)
+	if err == nil && x.Dir != before {
+		_ = x.dir.Close() // it was only read, and may be nil
+		x.dir, err = x.Dir.Open(".")
 	}
 	if err != nil {
 		return unusable(err)
 	}
-	x.dir, x.dirName = dir, name
 	return nil
+}
+
+func (x *extractor) leave() error {
+	_ = x.dir.Close() // it was only read, and may be nil
+	x.dir = nil
+	return x.Leave()
 }
 
 // unusable adds ErrInvalid to errors that can only mean that the paths in an archive are wrong.
 func unusable(err error) error {
-	for _, full := range []error{unix.ENOSPC, unix.EDQUOT, unix.EIO, unix.EROFS, unix.EMFILE, unix.ENFILE, unix.ENOMEM} {
-		if errors.Is(err, full) {
+	for _, other := range []error{filecopy.ErrInvalid, unix.ENOSPC, unix.EDQUOT, unix.EIO, unix.EROFS, unix.EMFILE, unix.ENFILE, unix.ENOMEM} {
+		if errors.Is(err, other) {
 			return err
 		}
 	}
-	return fmt.Errorf("%w: %w", ErrInvalid, err)
-}
-
-func (x *extractor) leave() error {
-	if x.dir == nil {
-		return nil
-	}
-	err := x.dir.Close()
-	x.dir = nil
-	return err
+	return fmt.Errorf("%w: %w", filecopy.ErrInvalid, err)
 }
 
 func (x *extractor) fd() int { return int(x.dir.Fd()) }
@@ -383,7 +307,7 @@ func (x *extractor) free(name string) error {
 // remove removes a file, or a folder with its contents.
 func (x *extractor) remove(name string) error {
 	if name == "." {
-		return invalidf("it removes the volume's folder")
+		return filecopy.Invalidf("it removes the volume's folder")
 	}
 	if err := x.leave(); err != nil {
 		return err
@@ -393,12 +317,12 @@ func (x *extractor) remove(name string) error {
 			delete(x.folders, folder)
 		}
 	}
-	return x.root.RemoveAll(name)
+	return x.Root.RemoveAll(name)
 }
 
 func (x *extractor) folder(name string, h *tar.Header) error {
 	if name != "." {
-		x.result.Files++
+		x.Result.Files++
 		if err := x.enter(path.Dir(name)); err != nil {
 			return err
 		}
@@ -422,7 +346,7 @@ func (x *extractor) folder(name string, h *tar.Header) error {
 
 // describeFolder sets the owner, mode, attributes and times of a folder.
 func (x *extractor) describeFolder(name string, h *tar.Header) error {
-	dir, err := x.root.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	dir, err := x.Root.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		// A later entry of the archive has replaced the folder by something else, so there is no
 		// folder to describe.
@@ -435,68 +359,42 @@ func (x *extractor) describeFolder(name string, h *tar.Header) error {
 	return describe(dir, ".", h)
 }
 
-func (x *extractor) link(base, target string) error {
-	name, err := localName(target)
-	if err != nil {
-		return err
-	}
-	dir, err := x.root.OpenFile(path.Dir(name), os.O_RDONLY|unix.O_DIRECTORY, 0)
-	if err != nil {
-		return unusable(err)
-	}
-	defer dir.Close()
-	if err := unix.Linkat(int(dir.Fd()), path.Base(name), x.fd(), base, 0); err != nil {
-		return unusable(fmt.Errorf("create a hard link to %s: %w", target, err))
-	}
-	return nil
-}
-
 // writebackBytes is the size of the parts in which the kernel writes a large file to the disk while
 // the rest of the file is still being extracted. Otherwise, the sync at the end would take long.
 const writebackBytes = 32 << 20
 
-func (x *extractor) file(ctx context.Context, base string, h *tar.Header, content io.Reader) error {
+func (x *extractor) file(ctx context.Context, base string, e filecopy.Entry) error {
 	file, err := x.open(base, os.O_CREATE|os.O_EXCL)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	sparse := filecopy.IsSparse(h)
-	var at int64
-	for {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		n, err := io.ReadFull(content, x.buffer)
-		b := x.buffer[:n]
-		// Do not write the parts of a sparse file that contain only zeros. They become holes, which
-		// are read as zeros.
-		if !sparse || len(bytes.TrimLeft(b, "\x00")) > 0 {
-			if err := x.write(file, b, at); err != nil {
-				return err
-			}
-		}
-		if at += int64(n); at%writebackBytes == 0 && n > 0 {
-			startWriteback(file, at-writebackBytes, writebackBytes)
-		}
-		if err == nil {
-			continue
-		}
-		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) && at == h.Size {
-			break
-		}
-		return readError(err)
+	if e.Size == 0 {
+		err = x.write(file, nil, 0) // an empty file needs space, too
+	} else {
+		err = x.Write(ctx, newFile{file, x}, e)
 	}
-	if at != h.Size {
-		return readError(io.ErrUnexpectedEOF)
+	if err != nil {
+		return err
 	}
-	x.result.Bytes += at
-	if sparse {
-		if err := file.Truncate(at); err != nil {
-			return err
-		}
+	return describe(x.dir, base, e.Header)
+}
+
+// newFile is a file that is being extracted.
+type newFile struct {
+	*os.File
+	of *extractor
+}
+
+// WriteAt implements io.WriterAt.
+func (f newFile) WriteAt(b []byte, at int64) (int, error) {
+	if err := f.of.write(f.File, b, at); err != nil {
+		return 0, err
 	}
-	return describe(x.dir, base, h)
+	if end := at + int64(len(b)); end%writebackBytes == 0 {
+		startWriteback(f.File, end-writebackBytes, writebackBytes)
+	}
+	return len(b), nil
 }
 
 // open opens a file in the folder x.dir for writing.
@@ -518,12 +416,12 @@ func startWriteback(file *os.File, at, length int64) {
 func (x *extractor) patch(ctx context.Context, base string, h *tar.Header, content io.Reader) error {
 	size, err := strconv.ParseInt(h.PAXRecords[recordPatch], 10, 64)
 	if err != nil || size < 0 {
-		return invalidf("a patch has no valid size")
+		return filecopy.Invalidf("a patch has no valid size")
 	}
 	flags := 0
 	if h.PAXRecords[recordCreate] != "" {
 		flags = os.O_CREATE | os.O_EXCL
-		x.result.Bytes += size
+		x.Result.Bytes += size
 	}
 	file, err := x.open(base, flags)
 	if err != nil {
@@ -541,16 +439,16 @@ func (x *extractor) patch(ctx context.Context, base string, h *tar.Header, conte
 		if _, err := io.ReadFull(content, head[:]); errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
-			return readError(err)
+			return filecopy.ReadError(err)
 		}
 		at, length := binary.BigEndian.Uint64(head[:]), binary.BigEndian.Uint32(head[8:])
-		if at > uint64(size) || uint64(length) > uint64(size)-at || int(length) > len(x.buffer) {
-			return invalidf("a patch has invalid blocks")
+		if at > uint64(size) || uint64(length) > uint64(size)-at || int(length) > len(x.Buffer) {
+			return filecopy.Invalidf("a patch has invalid blocks")
 		}
-		if _, err := io.ReadFull(content, x.buffer[:length]); err != nil {
-			return readError(err)
+		if _, err := io.ReadFull(content, x.Buffer[:length]); err != nil {
+			return filecopy.ReadError(err)
 		}
-		if err := x.write(file, x.buffer[:length], int64(at)); err != nil { //nolint:gosec // at most size
+		if err := x.write(file, x.Buffer[:length], int64(at)); err != nil { //nolint:gosec // at most size
 			return err
 		}
 	}
@@ -609,12 +507,12 @@ func describe(dir *os.File, base string, h *tar.Header) error {
 	}
 	modified, err := unix.TimeToTimespec(h.ModTime)
 	if err != nil {
-		return invalidf("%w", err)
+		return filecopy.Invalidf("%w", err)
 	}
 	accessed := modified
 	if !h.AccessTime.IsZero() {
 		if accessed, err = unix.TimeToTimespec(h.AccessTime); err != nil {
-			return invalidf("%w", err)
+			return filecopy.Invalidf("%w", err)
 		}
 	}
 	return unix.UtimesNanoAt(fd, base, []unix.Timespec{accessed, modified}, unix.AT_SYMLINK_NOFOLLOW)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/volumes"
 	"github.com/cuemby/warren/internal/agent/volumes/archive"
+	"github.com/cuemby/warren/internal/filecopy"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -248,7 +249,7 @@ func (t Transfer) Write(ctx context.Context, p *warrenv1.WriteVolumePurpose, s S
 			return fmt.Errorf("volume %s is not empty: replace its files with --replace, or choose another name", v.GetSpec().GetName())
 		}
 	}
-	var result archive.Result
+	var result filecopy.Result
 	err := t.Store.ReplaceNamed(v, func(dir string) error {
 		var err error
 		result, err = archive.Extract(ctx, dir, NewReader(ctx, s), p.GetMoving())
