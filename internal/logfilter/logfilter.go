@@ -1,15 +1,21 @@
-// Package logfilter selects lines of output by a pattern and by their level. Agents use it while they
-// read, and warrenctl uses it again for the output of older agents.
+// Package logfilter selects log lines by a pattern and by their level (level.go). Agents use it while
+// they read, and warrenctl uses it again for the logs of older agents.
 package logfilter
 
 import (
 	"bytes"
 	"fmt"
 	"regexp"
+	"sync"
 
 	"github.com/cuemby/warren/internal/inputlimit"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
+
+// LongestLine is the number of bytes up to which readers join the parts of a long line. They filter
+// and print a longer line in parts of this size.
+const LongestLine = 1 << 20
 
 // Filter selects lines. The nil Filter selects all.
 type Filter struct {
@@ -20,7 +26,7 @@ type Filter struct {
 // New returns the filter of a selection, or nil if the selection has none. It returns an error if the
 // pattern is wrong.
 func New(s *warrenv1.LogSelection) (*Filter, error) {
-	if s.GetGrep() == "" && s.GetLevel() <= warrenv1.LogLevel_LOG_LEVEL_DEBUG {
+	if s.GetGrep() == "" && s.GetLevel() <= debug {
 		return nil, nil
 	}
 	f := &Filter{level: s.GetLevel()}
@@ -36,60 +42,42 @@ func New(s *warrenv1.LogSelection) (*Filter, error) {
 
 // Match reports whether the filter selects a line.
 func (f *Filter) Match(line []byte) bool {
-	return f == nil || (f.pattern == nil || f.pattern.Match(line)) && Level(line) >= f.level
+	if f == nil {
+		return true
+	}
+	if bytes.IndexByte(line, escape) >= 0 || bytes.IndexByte(line, '\r') >= 0 {
+		buffer := buffers.Get().(*[]byte)
+		defer buffers.Put(buffer)
+		*buffer = appendVisible((*buffer)[:0], line)
+		line = *buffer
+	}
+	return (f.pattern == nil || f.pattern.Match(line)) && (f.level <= debug || levelOf(line) >= f.level)
 }
 
-// head is the part of a line in which programs write the level, in bytes.
-const head = 300
+const escape = 0x1b
 
-var (
-	// number matches the level in the JSON lines of pino and bunyan: 50 is an error
-	// (https://github.com/pinojs/pino/blob/main/docs/api.md#loggerlevels-object).
-	number = regexp.MustCompile(`"level":\s*([1-6])0\b`)
-	// letter matches the beginning of lines that klog and glog write, such as "E1222 ": the level, the
-	// month and the day.
-	letter = regexp.MustCompile(`^([IWEF])[01]\d[0-3]\d `)
-	words  = []struct {
-		level warrenv1.LogLevel
-		word  *regexp.Regexp
-	}{
-		{warrenv1.LogLevel_LOG_LEVEL_ERROR, regexp.MustCompile(`(?i)\b(error|err|fatal|panic|crit|critical|emerg|emergency|alert)\b`)},
-		{warrenv1.LogLevel_LOG_LEVEL_WARNING, regexp.MustCompile(`(?i)\b(warn|warning)\b`)},
-		{warrenv1.LogLevel_LOG_LEVEL_DEBUG, regexp.MustCompile(`(?i)\b(debug|trace)\b`)},
-	}
-)
+var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// Level returns the level that a program has given a line. Most programs write it as a word near the
-// beginning. A line without such a word has the level info.
-func Level(line []byte) warrenv1.LogLevel {
-	line = line[:min(len(line), head)]
-	if found := letter.FindSubmatch(line); found != nil {
-		switch found[1][0] {
-		case 'W':
-			return warrenv1.LogLevel_LOG_LEVEL_WARNING
-		case 'I':
-			return warrenv1.LogLevel_LOG_LEVEL_INFO
-		}
-		return warrenv1.LogLevel_LOG_LEVEL_ERROR
+// appendVisible appends a line as warrenctl shows it on a terminal: without escape sequences and
+// carriage returns. It removes colours itself, because texts.Clean is too slow for each line of a
+// coloured log.
+func appendVisible(to, line []byte) []byte {
+	line = bytes.Trim(line, "\r")
+	if bytes.IndexByte(line, '\r') >= 0 {
+		return append(to, texts.Clean(string(line), false)...)
 	}
-	if bytes.HasPrefix(line, []byte("{")) {
-		if found := number.FindSubmatch(line); found != nil {
-			const debug, info, warning = '2', '3', '4'
-			switch n := found[1][0]; {
-			case n <= debug:
-				return warrenv1.LogLevel_LOG_LEVEL_DEBUG
-			case n == info:
-				return warrenv1.LogLevel_LOG_LEVEL_INFO
-			case n == warning:
-				return warrenv1.LogLevel_LOG_LEVEL_WARNING
-			}
-			return warrenv1.LogLevel_LOG_LEVEL_ERROR
+	for rest, start := line, len(to); ; {
+		at := bytes.IndexByte(rest, escape)
+		if at < 0 {
+			return append(to, rest...)
 		}
-	}
-	for _, w := range words {
-		if w.word.Match(line) {
-			return w.level
+		end := at + len("\x1b[")
+		for end < len(rest) && rest[end] >= '0' && rest[end] <= '?' { // parameters (ECMA-48, 5.4)
+			end++
 		}
+		if end >= len(rest) || rest[at+1] != '[' || rest[end] < '@' || rest[end] > '~' {
+			return append(to[:start], texts.Clean(string(line), false)...)
+		}
+		to, rest = append(to, rest[:at]...), rest[end+1:]
 	}
-	return warrenv1.LogLevel_LOG_LEVEL_INFO
 }

@@ -7,8 +7,8 @@ import (
 
 // eachLineBackward calls `visit` for each complete line in the first `size` bytes of the file, from
 // the last line to the first, until visit returns false. visit receives the line's offset, the
-// offset of the next line, and the line's text without the newline. The text is valid only during
-// the call. Text after the last newline is ignored.
+// offset of the next line, and the line's text without the newline. visit may keep the text.
+// Text after the last newline is ignored.
 func eachLineBackward(file io.ReaderAt, size int64, visit func(start, next int64, line []byte) bool) error {
 	const block = 64 << 10
 	var (

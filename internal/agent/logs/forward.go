@@ -26,7 +26,8 @@ var ErrNoOutput = errors.New("the task's output was deleted")
 // Forward calls `emit` with the lines of a task's output after a position, in batches, and continues
 // with new lines until the output is complete. Then it returns nil. Each call gets the position after
 // its lines. `deleted` is the number of files that were deleted before Forward could read them, since
-// the last call.
+// the last call. A batch contains all parts of a long line, unless the line is longer than 1 MiB, or the
+// program needs more than a second to write it.
 //
 // emit may take any time. If it returns an error, or if ctx ends, Forward returns this error.
 func (s *Store) Forward(ctx context.Context, taskID string, after Position, emit func(lines []*warrenv1.LogLine, to Position, deleted int) error) error {
@@ -38,7 +39,7 @@ func (s *Store) Forward(ctx context.Context, taskID string, after Position, emit
 		return ErrNoOutput
 	}
 	now := log.state(false)
-	r := reader{log: log, taskID: taskID, number: now.first}
+	r := reader{log: log, taskID: taskID, number: now.first, wholeLines: true}
 	r.deleted = max(0, now.first-after.File) // the file of the last line, too, probably had more lines
 	if !after.Time.IsZero() {
 		r.since = after.Time.Add(1)

@@ -26,6 +26,12 @@ const (
 	batchBytes = 256 << 10
 )
 
+// streams is the length of arrays whose index is an OutputStream.
+const streams = warrenv1.OutputStream_OUTPUT_STREAM_STDERR + 1
+
+// restTime is how long a reader with wholeLines waits for the rest of a long line.
+const restTime = time.Second
+
 // Read calls `emit` with the selected lines of a task's output, in batches, oldest lines first. The
 // parameter `caughtUp` of emit is false until all lines that existed when Read was called have been
 // emitted. The first call with `caughtUp` may contain no lines.
@@ -75,7 +81,13 @@ type reader struct {
 	since, until time.Time
 	emit         func([]*warrenv1.LogLine, bool) error
 	filter       *logfilter.Filter
-	begun        map[warrenv1.OutputStream]bool // for each long line that is being read: whether it is selected
+	// begun contains the start of each line whose end was not read yet. It is used only with a filter,
+	// which needs whole lines.
+	begun [streams]entry
+	// wholeLines is set if a batch should not end between the parts of a long line. unfinished is set
+	// for each stream whose last entry in the batch is such a part.
+	wholeLines bool
+	unfinished [streams]bool
 
 	number   int   // number of the current file
 	offset   int64 // offset in the file, always at the start of a line
@@ -101,42 +113,57 @@ func (r *reader) search() error {
 }
 
 func (r *reader) run(ctx context.Context, follow bool) error {
+	var restUntil time.Time
 	for {
 		now := r.log.state(follow)
 		if err := r.readTo(ctx, now); err != nil {
 			return err
 		}
+		last := !follow || now.ended || r.past
+		if last {
+			r.addBegun()
+		} else if r.splitsLine() {
+			restUntil = cmp.Or(restUntil, time.Now().Add(restTime))
+			if late, err := wait(ctx, now.changed, restUntil); err != nil {
+				return err
+			} else if !late && time.Now().Before(restUntil) {
+				continue
+			}
+		}
+		restUntil = time.Time{}
 		if !r.caughtUp || len(r.batch) > 0 {
 			r.caughtUp = true
 			if err := r.emitBatch(); err != nil {
 				return err
 			}
 		}
-		if !follow || now.ended || r.past {
+		if last {
 			return nil
 		}
-		if err := r.wait(ctx, now.changed); err != nil {
+		var err error
+		if r.past, err = wait(ctx, now.changed, r.until); err != nil {
 			return err
 		}
 	}
 }
 
-// wait waits until the log changes, or until the selection's end time.
-func (r *reader) wait(ctx context.Context, changed <-chan struct{}) error {
+// wait waits until the log changes, or until a time unless it is zero. It reports whether this time
+// has come.
+func wait(ctx context.Context, changed <-chan struct{}, until time.Time) (late bool, err error) {
 	var end <-chan time.Time
-	if !r.until.IsZero() {
-		timer := time.NewTimer(time.Until(r.until))
+	if !until.IsZero() {
+		timer := time.NewTimer(time.Until(until))
 		defer timer.Stop()
 		end = timer.C
 	}
 	select {
 	case <-changed:
+		return false, nil
 	case <-end:
-		r.past = true
+		return true, nil
 	case <-ctx.Done():
-		return ctx.Err()
+		return false, ctx.Err()
 	}
-	return nil
 }
 
 // readTo reads all entries that belong to the given state of the log.
@@ -243,8 +270,26 @@ func (r *reader) add(line []byte) error {
 		r.past = true
 		return nil
 	}
-	if !r.selects(e) {
-		return nil
+	if begun := &r.begun[e.stream]; r.filter != nil && (e.partial || begun.partial) {
+		// The joined line has the time of its last part, so that the times of a task's lines still increase.
+		e.text = append(begun.text, e.text...)
+		if *begun = (entry{}); e.partial && len(e.text) < logfilter.LongestLine {
+			*begun = e
+			return nil
+		}
+	}
+	r.addSelected(e)
+	full := len(r.batch) >= batchLines || r.bytes >= batchBytes
+	if full && (!r.splitsLine() || len(r.batch) >= 2*batchLines || r.bytes >= batchBytes+logfilter.LongestLine) {
+		return r.emitBatch()
+	}
+	return nil
+}
+
+// addSelected appends an entry to the batch if the filter selects it.
+func (r *reader) addSelected(e entry) {
+	if !r.filter.Match(e.text) {
+		return
 	}
 	r.batch = append(r.batch, &warrenv1.LogLine{
 		TaskId:  r.taskID,
@@ -254,36 +299,25 @@ func (r *reader) add(line []byte) error {
 		Partial: e.partial,
 	})
 	r.bytes += len(e.text)
-	if len(r.batch) >= batchLines || r.bytes >= batchBytes {
-		return r.emitBatch()
-	}
-	return nil
+	r.unfinished[e.stream] = e.partial
 }
 
-// selects reports whether the filter selects an entry. The first part of a long line decides about
-// all its parts.
-func (r *reader) selects(e entry) bool {
-	if r.filter == nil {
-		return true
-	}
-	selected, more := r.begun[e.stream]
-	if !more {
-		selected = r.filter.Match(e.text)
-	}
-	if e.partial {
-		if r.begun == nil {
-			r.begun = map[warrenv1.OutputStream]bool{}
+// addBegun adds the lines whose end is not part of the selection.
+func (r *reader) addBegun() {
+	for _, e := range r.begun {
+		if e.partial {
+			r.addSelected(e)
 		}
-		r.begun[e.stream] = selected
-	} else {
-		delete(r.begun, e.stream)
 	}
-	return selected
 }
+
+// splitsLine reports whether the batch should wait for the rest of a long line.
+func (r *reader) splitsLine() bool { return r.wholeLines && slices.Contains(r.unfinished[:], true) }
 
 func (r *reader) emitBatch() error {
 	batch := r.batch
 	r.batch, r.bytes, r.emitted = nil, 0, time.Now()
+	clear(r.unfinished[:])
 	return r.emit(batch, r.caughtUp)
 }
 
@@ -352,22 +386,22 @@ func (r *reader) seekTail(now state, lines int) error {
 	if lines == 0 {
 		return nil
 	}
-	counted := 0
+	count := tailCount{filter: r.filter}
 	var failed error
 	err := r.log.backward(now, func(number int, start, next int64, e entry) bool {
-		// Of a long line, this is the last part, which does not decide whether the line is
-		// selected. So the number of lines can be wrong by such lines.
-		if !e.partial && (r.until.IsZero() || e.time.Before(r.until)) && r.filter.Match(e.text) {
-			if counted == lines {
-				r.number, r.offset = number, next // the parts of a long line precede its end
-				return false
-			}
-			counted++
+		if !count.continues(e) && count.decide() > lines {
+			return false
+		}
+		if r.until.IsZero() || e.time.Before(r.until) {
+			count.add(e, number, next)
 		}
 		r.number, r.offset = number, start
 		failed = r.search()
 		return failed == nil
 	})
+	if count.decide() > lines {
+		r.number, r.offset = count.last.number, count.last.next
+	}
 	return cmp.Or(err, failed)
 }
 

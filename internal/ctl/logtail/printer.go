@@ -13,10 +13,6 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// longestLine limits how much of a line that arrives in pieces is kept in memory. A longer line is
-// printed in parts.
-const longestLine = 1 << 20
-
 // timeFormat always has nine decimals, so that lines align and can be sorted.
 const timeFormat = "2006-01-02T15:04:05.000000000Z07:00"
 
@@ -68,7 +64,7 @@ func (p *printer) line(l *warrenv1.LogLine) {
 		begun.Partial = l.GetPartial()
 		l = begun
 	}
-	if l.GetPartial() && len(l.GetLine()) < longestLine {
+	if l.GetPartial() && len(l.GetLine()) < logfilter.LongestLine {
 		p.pieces[from] = l
 		return
 	}

@@ -55,18 +55,18 @@ interface Line {
 const decoder = new TextDecoder();
 // biome-ignore lint/suspicious/noControlCharactersInRegex: programs colour their output with these sequences
 const colours = /\u001b\[[0-9;?]*[A-Za-z]/g;
-const levels: [string, RegExp][] = [
-	["error", /\b(error|fatal|panic|crit(ical)?|emerg|alert|err)\b/i],
-	["warning", /\bwarn(ing)?\b/i],
-	["debug", /\b(debug|trace)\b/i],
-];
+// The page colours a line by its field `level`, or else by its first level word. The nodes know more
+// formats, and they do the filtering (internal/logfilter).
+const levelWord = String.raw`(?:(error|fatal|panic|crit|critical|emerg|alert|err|fail(?=: ))|(warn|warning)|(debug|trace)|info|notice)\b`;
+const levelField = new RegExp(String.raw`\b(?:level|lvl|severity)(?:":\s*|=)"?${levelWord}`, "i");
+const firstLevelWord = new RegExp(String.raw`\b${levelWord}(?!":\s*null)`, "i");
 
 let lastId = 0;
 
 function parse(l: LogLine): Line {
 	const text = decoder.decode(l.line).replace(colours, "");
-	const start = text.slice(0, 200); // levels stand near the beginning
-	const level = levels.find(([, pattern]) => pattern.test(start))?.[0] ?? "info";
+	const found = levelField.exec(text) ?? firstLevelWord.exec(text.slice(0, 300));
+	const level = ["error", "warning", "debug"].find((_, i) => found?.[i + 1]) ?? "info";
 	return { id: ++lastId, task: l.taskName, time: millis(l.time), level, text };
 }
 
