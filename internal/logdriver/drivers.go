@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -44,15 +45,18 @@ type option struct {
 
 // common contains the options that all drivers have.
 var common = map[string]option{
-	"tag":             {check: checkTemplate},
-	"labels":          {},
-	"labels-regex":    {check: checkPattern},
-	"env":             {},
-	"env-regex":       {check: checkPattern},
-	"mode":            {check: oneOf("blocking", "non-blocking"), implied: true},
-	"max-buffer-size": {check: checkSize, implied: true},
-	"cache-disabled":  {check: checkBool, unused: "`warrenctl logs` reads the files of the node, which are also the buffer for the receiver"},
-	"cache-compress":  {check: checkBool, unused: "the node does not compress its files"},
+	"tag":          {check: checkTemplate},
+	"labels":       {},
+	"labels-regex": {check: checkPattern},
+	"env":          {},
+	"env-regex":    {check: checkPattern},
+	// Docker has neither of the next two options.
+	"container-name":       {check: oneOf("short", "docker")},
+	"max-lines-per-second": {check: number(0, 1<<30)},
+	"mode":                 {check: oneOf("blocking", "non-blocking"), implied: true},
+	"max-buffer-size":      {check: checkSize, implied: true},
+	"cache-disabled":       {check: checkBool, unused: "`warrenctl logs` reads the files of the node, which are also the buffer for the receiver"},
+	"cache-compress":       {check: checkBool, unused: "the node does not compress its files"},
 }
 
 var drivers = []driver{
@@ -64,6 +68,7 @@ var drivers = []driver{
 		"syslog-tls-cert":        file,
 		"syslog-tls-key":         file,
 		"syslog-tls-skip-verify": {check: checkBool},
+		"syslog-max-line-size":   {check: checkLineSize}, // Docker has no such option
 	}},
 	{value: warrenv1.LogDriver_LOG_DRIVER_GELF, name: "gelf", needs: []string{"gelf-address"}, options: map[string]option{
 		"gelf-address":             {check: address("udp", "tcp"), receiver: true},
@@ -132,7 +137,7 @@ var drivers = []driver{
 	// exporters (https://opentelemetry.io/docs/specs/otel/protocol/exporter/).
 	{value: warrenv1.LogDriver_LOG_DRIVER_OTLP, name: "otlp", needs: []string{"otlp-endpoint"}, options: map[string]option{
 		"otlp-endpoint":        {check: checkURL, receiver: true},
-		"otlp-headers":         {check: checkPairs, secret: true},
+		"otlp-headers":         {check: checkHeaders, secret: true},
 		"otlp-compression":     {check: oneOf("gzip", "none")},
 		"otlp-timeout":         {check: checkDuration},
 		"otlp-tls-ca-cert":     file,
@@ -155,8 +160,14 @@ func Names() []string {
 	return names
 }
 
+// lokiPlugin matches the names of Grafana's plugin for Docker. They can have a tag, as images do.
+var lokiPlugin = regexp.MustCompile(`^(loki|(docker\.io/)?grafana/loki-docker-driver)(:[\w.-]+)?$`)
+
 // ByName returns the driver with this name. ok is false if there is none.
 func ByName(name string) (value warrenv1.LogDriver, ok bool) {
+	if lokiPlugin.MatchString(name) {
+		return warrenv1.LogDriver_LOG_DRIVER_LOKI, true
+	}
 	for _, d := range drivers {
 		if d.name == name {
 			return d.value, true

@@ -37,8 +37,18 @@ func (i Info) ID() string { return beginning(i.ContainerID) }
 // FullID returns the container's id.
 func (i Info) FullID() string { return i.ContainerID }
 
-// Name returns the container's name.
-func (i Info) Name() string { return i.ContainerName }
+// Name returns the container's name, without the slash that Docker's names begin with.
+func (i Info) Name() string { return strings.TrimPrefix(i.ContainerName, "/") }
+
+// DockerName returns the name that Docker Swarm gives to the container: /SERVICE.SLOT.TASK-ID, or
+// /SERVICE.NODE-ID.TASK-ID for a global service.
+func DockerName(i Info) string {
+	name := i.ContainerName
+	if service := i.ContainerLabels[LabelService]; name == service+"."+i.NodeHostname {
+		name = service + "." + i.ContainerLabels["com.docker.swarm.node.id"]
+	}
+	return "/" + name + "." + i.ContainerID
+}
 
 // Command returns the program with its arguments.
 func (i Info) Command() string { return strings.Join(i.ContainerCommand, " ") }

@@ -21,7 +21,7 @@ func TestCheckDriverOptions(t *testing.T) {
 		{"syslog", Options{"syslog-address": "unix://"}, `syslog-address: "unix://" must contain the path of a socket`},
 		{"syslog", Options{"syslog-address": "udp://"}, `syslog-address: "udp://" must consist of a host and a port`},
 		{"syslog", Options{"syslog-facility": "local9"}, `syslog-facility: "local9" must be a facility`},
-		{"syslog", Options{"syslog-tag": "x"}, `syslog has no option syslog-tag: its options are env, env-regex, labels, labels-regex, max-file, max-size, syslog-address, syslog-facility`},
+		{"syslog", Options{"syslog-tag": "x"}, `syslog has no option syslog-tag: its options are container-name, env, env-regex, labels, labels-regex, max-file, max-lines-per-second, max-size, syslog-address, syslog-facility`},
 		{"syslog", Options{"tag": "{{.Nmae}}"}, `tag: "{{.Nmae}}" is not a template`},
 		{"syslog", Options{"tag": "{{range 9}}x{{end}}"}, `tag: "{{range 9}}x{{end}}" is not a template`},
 		{"syslog", Options{"syslog-tls-key": "key.pem"}, `syslog-tls-key: "key.pem" must be the absolute path`},
@@ -36,6 +36,9 @@ func TestCheckDriverOptions(t *testing.T) {
 		{"splunk", Options{"splunk-url": "https://splunk:8088/x", "splunk-token": "t"}, "splunk-url:"},
 		{"journald", Options{"env-regex": "("}, `env-regex: "(" is not a regular expression`},
 		{"otlp", Options{"otlp-endpoint": "http://collector:4318", "otlp-headers": "a=b"}, ""},
+		{"otlp", Options{"otlp-endpoint": "http://collector:4318", "otlp-headers": "a=b%0Ac"}, "otlp-headers: the value must be a list of HTTP headers"},
+		{"syslog", Options{"syslog-max-line-size": "10"}, `syslog-max-line-size: "10" must be a size from`},
+		{"fluentd", Options{"container-name": "long"}, `container-name: "long" must be short, docker`},
 	} {
 		driver, ok := ByName(c.driver)
 		if !ok || Name(driver) != c.driver {
@@ -97,5 +100,15 @@ func TestTemplatesAndAttributesOfContainer(t *testing.T) {
 	want := map[string]string{"team!": "env", "a.b!": "c", "MODE!": "fast"}
 	if got := info.ExtraAttributes(func(name string) string { return name + "!" }); !maps.Equal(got, want) {
 		t.Errorf("got the attributes %v, want %v", got, want)
+	}
+}
+
+func TestNamesOfLokiPlugin(t *testing.T) {
+	for name, want := range map[string]bool{
+		"loki:latest": true, "grafana/loki-docker-driver:3.3.2-arm64": true, "other/loki": false, "syslog:latest": false,
+	} {
+		if driver, ok := ByName(name); ok != want || ok && Name(driver) != "loki" {
+			t.Errorf("%s: got %v", name, driver)
+		}
 	}
 }

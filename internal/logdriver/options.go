@@ -1,9 +1,11 @@
 package logdriver
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"net/url"
 	"path"
 	"slices"
@@ -12,6 +14,7 @@ import (
 	"time"
 
 	"github.com/docker/go-units"
+	"golang.org/x/net/http/httpguts"
 
 	"github.com/cuemby/warren/internal/inputlimit"
 )
@@ -55,6 +58,31 @@ func (o Options) Pairs(name string) map[string]string {
 		}
 	}
 	return all
+}
+
+// Size returns the value of a size, in bytes.
+func (o Options) Size(name string, usual int) int {
+	if size, err := units.RAMInBytes(o[name]); err == nil {
+		return int(size)
+	}
+	return usual
+}
+
+// Headers returns the value of a list of HTTP headers such as a=1,b=2. The values can be
+// percent-encoded, as in OTEL_EXPORTER_OTLP_HEADERS. A value whose percent sign begins no valid code
+// stays as it is.
+func (o Options) Headers(name string) (http.Header, error) {
+	all := http.Header{}
+	for key, value := range o.Pairs(name) {
+		if decoded, err := url.PathUnescape(value); err == nil {
+			value = decoded
+		}
+		if !httpguts.ValidHeaderFieldName(key) || !httpguts.ValidHeaderFieldValue(value) {
+			return nil, errors.New("must be a list of HTTP headers such as Authorization=Bearer%20TOKEN, without line breaks")
+		}
+		all.Set(key, value)
+	}
+	return all, nil
 }
 
 // Address is the address of a receiver.
@@ -146,6 +174,13 @@ func checkSize(text string) error {
 	return nil
 }
 
+func checkLineSize(text string) error {
+	if size := (Options{"": text}).Size("", 0); size < 1<<9 || size > 1<<20 {
+		return errors.New("must be a size from 512 to 1m, such as 60k")
+	}
+	return nil
+}
+
 func checkPath(text string) error {
 	if !path.IsAbs(text) {
 		return errors.New("must be the absolute path of a file on the node")
@@ -167,6 +202,11 @@ func checkPairs(text string) error {
 		}
 	}
 	return nil
+}
+
+func checkHeaders(text string) error {
+	_, err := Options{"": text}.Headers("")
+	return cmp.Or(checkPairs(text), err)
 }
 
 // checkLabels checks a list of labels whose values are templates.

@@ -38,7 +38,7 @@ func TestProblemDoesNotQuoteReceiver(t *testing.T) {
 	const loki, protocol = "loki-url=http://ADDRESS/push", "protocol of the log driver"
 	for name, c := range map[string]struct{ driver, options, answer, want string }{
 		"body":    {"loki", loki, "HTTP/1.1 404 Not Found\r\nContent-Length: 7\r\n\r\nhunter2", "404 Not Found"},
-		"refusal": {"otlp", "otlp-endpoint=http://ADDRESS", "HTTP/1.1 400 hunter2\r\nContent-Length: 7\r\n\r\nhunter2", "400 Bad Request"},
+		"refusal": {"otlp", "otlp-endpoint=http://ADDRESS", "HTTP/1.1 400 hunter2\r\nConnection: close\r\nContent-Length: 7\r\n\r\nhunter2", "400 Bad Request"},
 		"header":  {"loki", loki, "HTTP/1.1 200 OK\r\nhunter2\r\n\r\n", protocol},
 		"no HTTP": {"loki", loki, "hunter2\r\n", protocol},
 		"proxy":   {"loki", "loki-url=https://ADDRESS loki-proxy-url=http://ADDRESS", "HTTP/1.1 403 hunter2\r\n\r\n", protocol},

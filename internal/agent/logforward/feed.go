@@ -6,13 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strconv"
 	"sync"
 	"time"
 
 	"github.com/cuemby/warren/internal/agent/logs"
 	"github.com/cuemby/warren/internal/logdriver"
-	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -28,8 +26,6 @@ const (
 	// the protocol has no confirmations and the receiver's machine has it. A receiver that ends within
 	// this time gets the output again.
 	settleTime = time.Second
-	// longestError limits the error in a task's status, in bytes.
-	longestError = 300
 )
 
 // sender sends messages through one connection with a receiver.
@@ -45,8 +41,9 @@ type sender interface {
 // errNoSecrets is the error of open if the node has rebooted since the task was started.
 var errNoSecrets = errors.New("the machine was rebooted, so the secrets for the log driver are missing until the task starts again")
 
-// open connects with the receiver of a record.
-func open(ctx context.Context, r record) (sender, error) {
+// open connects with the receiver.
+func (f *feed) open(ctx context.Context) (sender, error) {
+	r := f.current()
 	if r.Options == nil && len(r.Spec) > 0 {
 		return nil, errNoSecrets
 	}
@@ -56,7 +53,7 @@ func open(ctx context.Context, r record) (sender, error) {
 	case warrenv1.LogDriver_LOG_DRIVER_GELF:
 		return openGELF(ctx, r)
 	case warrenv1.LogDriver_LOG_DRIVER_FLUENTD:
-		return openFluentd(ctx, r)
+		return openFluentd(ctx, r, &f.confirms, f.log())
 	case warrenv1.LogDriver_LOG_DRIVER_JOURNALD:
 		return openJournald(r)
 	case warrenv1.LogDriver_LOG_DRIVER_LOKI:
@@ -69,22 +66,15 @@ func open(ctx context.Context, r record) (sender, error) {
 	return nil, fmt.Errorf("this version of the agent does not know the log driver %d", r.Driver)
 }
 
-// refusedError is the error of send if the receiver will never accept the messages.
-type refusedError struct{ error }
-
-// Unwrap returns the reason.
-func (e refusedError) Unwrap() error { return e.error }
-
 // feed sends the output of one task.
 type feed struct {
 	*Forwarder
-	task   string
-	cancel context.CancelFunc // stops run
-	ended  chan struct{}      // closed after run
-	parts  map[bool]*part     // the lines whose end was not read yet, by message.stderr
-	// accepted is set if the receiver has accepted a message. refusedSince is when it has first refused one.
-	accepted     bool
-	refusedSince time.Time
+	task     string
+	cancel   context.CancelFunc // stops run
+	ended    chan struct{}      // closed after run
+	parts    map[bool]*part     // the lines whose end was not read yet, by message.stderr
+	confirms bool               // a receiver of fluentd has confirmed a chunk
+	due      time.Time          // when the sent lines would have been sent at exactly the task's rate
 
 	mu sync.Mutex
 	// record.Position is settled: the receiver has everything before it, also if the connection ends.
@@ -93,10 +83,7 @@ type feed struct {
 	reached logs.Position
 	settles *mark // the next settled position, or nil
 	count   Figures
-	problem string // why the output cannot be sent, or empty
-	// losing is set if the node has deleted output that the receiver did not have, since the receiver is
-	// away. lossReported is set if `problem` says so.
-	losing, lossReported bool
+	problems
 }
 
 // mark is a position that settles after settleTime.
@@ -110,7 +97,7 @@ func (f *feed) figures() Figures {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	count := f.count
-	if f.problem != "" {
+	if f.waiting != "" {
 		count.Waiting = 1
 	}
 	return count
@@ -144,37 +131,17 @@ func (f *feed) run(ctx context.Context) (done bool) {
 		if f.reached != before {
 			tries = 0
 		}
-		if tries++; tries >= fewTries {
+		tries++
+		pause := min(firstPause<<min(tries-1, 10), longestPause)
+		if later, ok := errors.AsType[laterError](err); ok {
+			pause = max(pause, later.after)
+		}
+		if tries >= fewTries || pause >= stallTime || errors.Is(err, context.DeadlineExceeded) {
 			f.wait(err)
 		}
-		if !times.Wait(ctx, min(firstPause<<min(tries-1, 10), longestPause)) {
+		if !times.Wait(ctx, pause) {
 			return false
 		}
-	}
-}
-
-// wait records that the output cannot be sent. It reports only the first error, and when output is lost,
-// because all managers store each report.
-func (f *feed) wait(err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.problem != "" && f.losing == f.lossReported {
-		return
-	}
-	problem := "cannot send the output to its receiver: " + texts.Head(err.Error(), longestError)
-	if f.losing {
-		problem += "; the oldest output is lost, because the task's log files are full"
-	}
-	f.log().Warn("the output of a task waits on this node", slog.Any("error", err), answerOf(err), slog.Any("losing", f.losing))
-	f.lossReported = f.losing
-	f.setProblem(problem)
-}
-
-// setProblem reports why the output cannot be sent, or that it can be sent again. The caller holds f.mu.
-func (f *feed) setProblem(problem string) {
-	f.problem = problem
-	if report := f.report.Load(); report != nil {
-		(*report)(f.task, problem)
 	}
 }
 
@@ -207,21 +174,21 @@ func (f *feed) transfer(ctx context.Context) (err error) {
 		to.close()
 	}()
 	err = f.Output.Forward(ctx, f.task, f.reached, func(lines []*warrenv1.LogLine, position logs.Position, deleted int) error {
+		f.mu.Lock()
 		f.losing = f.losing || deleted > 0
+		f.mu.Unlock()
 		if to == nil {
-			var err error
-			if to, err = open(ctx, f.current()); err != nil {
-				to = nil
+			opened, err := f.open(ctx)
+			if err != nil {
 				return err
 			}
-			if s := to.stream(); s != nil {
-				s.onClose(cancel)
-			}
+			to = opened
 		}
-		messages := f.messages(lines, deleted)
-		if err := f.send(ctx, to, messages); err != nil {
+		to.stream().onClose(cancel)
+		if err := f.deliver(ctx, to, f.messages(lines, deleted)); err != nil {
 			return err
 		}
+		to.stream().onClose(cancel) // the sender may have found out that the receiver confirms nothing
 		f.reach(position, len(lines), deleted, to.stream())
 		return nil
 	})
@@ -231,76 +198,6 @@ func (f *feed) transfer(ctx context.Context) (err error) {
 	return err
 }
 
-// messages converts lines of the stored output. If files were deleted before, the first message says
-// so.
-func (f *feed) messages(lines []*warrenv1.LogLine, deleted int) []message {
-	messages := make([]message, 0, len(lines)+1)
-	if deleted > 0 {
-		at := lines[0].GetTime().AsTime()
-		missing := "before " + at.Format(time.RFC3339)
-		if before := f.reached.Time; !before.IsZero() { // only this goroutine changes it
-			missing = "from " + before.Format(time.RFC3339) + " to " + at.Format(time.RFC3339)
-		}
-		messages = append(messages, message{at: at, stderr: true, text: fmt.Appendf(nil,
-			"[warren: output %s is missing here: the node deleted it before this receiver could be reached]", missing)})
-	}
-	for _, line := range lines {
-		// If the clock was set back, the times of stored lines continue from the old time. Receivers refuse
-		// lines from the future.
-		m := message{at: times.Earlier(line.GetTime().AsTime(), time.Now()), stderr: line.GetStream() == warrenv1.OutputStream_OUTPUT_STREAM_STDERR, text: line.GetLine()}
-		if before := f.parts[m.stderr]; before != nil || line.GetPartial() {
-			m.part = &part{id: f.task + "-" + strconv.FormatInt(m.at.UnixNano(), 36), ordinal: 1, last: !line.GetPartial()}
-			if before != nil {
-				m.part.id, m.part.ordinal = before.id, before.ordinal+1
-			}
-			if f.parts == nil {
-				f.parts = map[bool]*part{}
-			}
-			f.parts[m.stderr] = m.part
-			if m.part.last {
-				delete(f.parts, m.stderr)
-			}
-		}
-		messages = append(messages, m)
-	}
-	return messages
-}
-
-// refusalTime is how long a receiver may refuse everything until lines are left out. In this time a user can
-// correct a wrong URL, such as http:// for a port with TLS, to which servers answer 400.
-const refusalTime = 10 * time.Minute
-
-// send sends messages. If the receiver refuses them, send finds the message that it does not accept, and
-// leaves it out. But if the receiver has never accepted any message, its settings are probably wrong, and the
-// output waits.
-func (f *feed) send(ctx context.Context, to sender, messages []message) error {
-	err := to.send(ctx, messages)
-	refusal, refused := errors.AsType[refusedError](err)
-	if !refused {
-		f.accepted = f.accepted || err == nil
-		return err
-	}
-	if f.refusedSince.IsZero() {
-		f.refusedSince = time.Now()
-	}
-	if len(messages) == 1 && !f.accepted && time.Since(f.refusedSince) < refusalTime {
-		return refusal.error
-	}
-	if half := len(messages) / 2; half > 0 {
-		if err := f.send(ctx, to, messages[:half]); err != nil {
-			return err
-		}
-		return f.send(ctx, to, messages[half:])
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.count.Refused++; f.count.Refused == 1 {
-		f.log().Warn("a receiver does not accept a line of output; this and further such lines are left out",
-			slog.Any("error", err), answerOf(err))
-	}
-	return nil
-}
-
 // reach records that everything before a position was sent. `s` is nil if the receiver has confirmed it.
 func (f *feed) reach(position logs.Position, lines, deleted int, s *stream) {
 	f.mu.Lock()
@@ -308,9 +205,12 @@ func (f *feed) reach(position logs.Position, lines, deleted int, s *stream) {
 	f.reached = position
 	f.count.Lines += uint64(lines)
 	f.count.Deleted += uint64(deleted)
-	if f.losing = false; f.problem != "" {
-		f.log().Info("the receiver of a task's output can be reached again")
-		f.setProblem("")
+	if deleted > 0 && f.waiting == "" {
+		f.occurs(&f.loss, lossTime, errors.New("some lines are missing at the receiver of the logs: "+
+			"the node deleted them before it could send them; keep more with the options max-size and max-file"))
+	}
+	if s == nil {
+		f.resume()
 	}
 	if f.settles == nil {
 		f.settleLater(s)
@@ -337,6 +237,9 @@ func (f *feed) settle(m *mark) {
 	if m.stream != nil && m.stream.received() < m.written {
 		time.AfterFunc(settleTime, func() { f.settle(m) })
 		return
+	}
+	if m.stream != nil {
+		f.resume() // not earlier, because a receiver may close each connection after the first line
 	}
 	f.store(m.position)
 	f.settles = nil

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"os"
 	"strconv"
@@ -15,9 +16,14 @@ import (
 	"github.com/tinylib/msgp/msgp"
 )
 
-// ackTimeout limits the time until a receiver confirms a chunk. Fluentd does so when the chunk is in its
-// buffer.
-const ackTimeout = time.Minute
+const (
+	// ackTimeout limits the time until a receiver confirms a chunk. Fluentd does so when the chunk is in its
+	// buffer.
+	ackTimeout = time.Minute
+	// firstAckTimeout is the time after which a receiver that has never confirmed a chunk counts as one that
+	// sends no acknowledgements. It is shorter than stallTime.
+	firstAckTimeout = 5 * time.Second
+)
 
 // maxAckElements limits the length of each text, list and map in a confirmation, for which the library
 // would otherwise allocate as much memory as the receiver announces. The id of a chunk has 26 bytes.
@@ -29,9 +35,12 @@ type fluentd struct {
 	record
 	conn *stream
 	acks *msgp.Reader // nil if the receiver must not confirm chunks
+	// confirms is set if the receiver has confirmed a chunk of this task, also on an earlier connection.
+	confirms *bool
+	logger   *slog.Logger
 }
 
-func openFluentd(ctx context.Context, r record) (sender, error) {
+func openFluentd(ctx context.Context, r record, confirms *bool, logger *slog.Logger) (sender, error) {
 	to, err := r.Options.Address("fluentd-address", "24224")
 	if err != nil {
 		return nil, err
@@ -47,7 +56,7 @@ func openFluentd(ctx context.Context, r record) (sender, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &fluentd{record: r, conn: conn}
+	f := &fluentd{record: r, conn: conn, confirms: confirms, logger: logger}
 	if r.Options.Bool("fluentd-request-ack", true) {
 		f.acks = msgp.NewReader(conn)
 		f.acks.SetMaxElements(maxAckElements)
@@ -79,13 +88,31 @@ func (f *fluentd) send(ctx context.Context, messages []message) error {
 	if err := f.conn.send(ctx, text); err != nil || f.acks == nil {
 		return err
 	}
-	if err := f.conn.SetReadDeadline(time.Now().Add(ackTimeout)); err != nil {
+	return f.awaitAck(id)
+}
+
+// awaitAck waits until the receiver confirms a chunk. Some receivers never do, and would get the same chunk
+// again after each timeout. So if the receiver has not confirmed any chunk yet, awaitAck waits for an
+// hour if the user has asked for acknowledgements. Otherwise the connection continues without them.
+func (f *fluentd) awaitAck(id string) error {
+	timeout := firstAckTimeout
+	if *f.confirms {
+		timeout = ackTimeout
+	} else if f.Options.Has("fluentd-request-ack") {
+		timeout = time.Hour
+	}
+	if err := f.conn.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return err
 	}
 	answer := map[string]any{}
-	err = f.acks.ReadMapStrIntf(answer)
+	err := f.acks.ReadMapStrIntf(answer)
 	if errors.Is(msgp.Cause(err), os.ErrDeadlineExceeded) {
-		return fmt.Errorf("the receiver has not confirmed the output for %s: if it never does this, set fluentd-request-ack=false", ackTimeout)
+		if timeout != firstAckTimeout {
+			return fmt.Errorf("the receiver has not confirmed the output for %s", timeout)
+		}
+		f.logger.Warn("the receiver of a task's output sends no acknowledgements, so this connection continues without them")
+		f.acks = nil
+		return f.conn.SetReadDeadline(time.Time{})
 	}
 	if err != nil {
 		return withoutAnswer(err)
@@ -93,6 +120,7 @@ func (f *fluentd) send(ctx context.Context, messages []message) error {
 	if answer["ack"] != id {
 		return errors.New("the receiver has confirmed another chunk")
 	}
+	*f.confirms = true
 	return nil
 }
 
@@ -108,10 +136,13 @@ func (f *fluentd) appendTime(text []byte, at time.Time) []byte {
 // fields returns the record of a message, with the names that Docker uses.
 func (f *fluentd) fields(m message) map[string]string {
 	fields := map[string]string{"container_id": f.Source.ID, "container_name": f.Source.Name, "source": m.stream(), "log": string(m.text)}
+	if f.Spec["container-name"] == "docker" {
+		fields["container_name"] = "/" + f.Source.Name
+	}
 	maps.Copy(fields, f.Source.Attributes)
 	if m.part != nil {
-		fields["partial_message"], fields["partial_id"] = "true", m.part.id
-		fields["partial_ordinal"], fields["partial_last"] = strconv.Itoa(m.part.ordinal), strconv.FormatBool(m.part.last)
+		fields["partial_message"], fields["partial_id"] = "true", f.Source.ID+"-"+m.part.id
+		fields["partial_ordinal"], fields["partial_last"] = strconv.Itoa(m.part.ordinal), strconv.FormatBool(!m.more)
 	}
 	return fields
 }

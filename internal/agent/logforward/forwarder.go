@@ -105,8 +105,8 @@ func Start(ctx context.Context, o Options) (*Forwarder, error) {
 	return f, nil
 }
 
-// Report calls a function when the output of a task cannot be sent, with the problem as text, and with
-// an empty text when it can be sent again. It also calls the function for each task now, because an
+// Report calls a function when a receiver does not get all output of a task, with the problem as text, and
+// with an empty text when the problem is over. It also calls the function for each task now, because an
 // earlier agent may have reported a problem. The function must not block. Call Report once.
 func (f *Forwarder) Report(to func(task, problem string)) {
 	f.report.Store(&to)
@@ -115,7 +115,7 @@ func (f *Forwarder) Report(to func(task, problem string)) {
 	f.mu.Unlock()
 	for _, feed := range feeds {
 		feed.mu.Lock()
-		to(feed.task, feed.problem)
+		to(feed.task, feed.reported)
 		feed.mu.Unlock()
 	}
 }
@@ -182,7 +182,7 @@ func (f *Forwarder) Add(task string, log *warrenv1.LogOptions, filled map[string
 // start starts a feed. The caller holds f.mu.
 func (f *Forwarder) start(task string, r record) {
 	ctx, cancel := context.WithCancel(f.ctx)
-	feed := &feed{Forwarder: f, task: task, cancel: cancel, ended: make(chan struct{}), record: r, reached: r.Position}
+	feed := &feed{Forwarder: f, task: task, cancel: cancel, ended: make(chan struct{}), parts: map[bool]*part{}, record: r, reached: r.Position}
 	f.feeds[task] = feed
 	f.running.Go(func() {
 		defer close(feed.ended)

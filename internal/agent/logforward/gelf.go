@@ -8,7 +8,9 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"io"
+	"regexp"
 	"strings"
 	"time"
 )
@@ -33,13 +35,13 @@ func openGELF(ctx context.Context, r record) (sender, error) {
 		return nil, err
 	}
 	packets := to.Scheme == "udp"
-	return &plain{conn: conn, packets: packets, encode: func(m message) [][]byte {
-		if len(m.text) == 0 {
-			return nil
+	return &plain{conn: conn, packets: packets, encode: func(m message) ([][]byte, error) {
+		if m.blank() { // Graylog logs an exception for each
+			return nil, nil
 		}
 		text := gelfText(r, m)
 		if !packets {
-			return [][]byte{append(text, 0)}
+			return [][]byte{append(text, 0)}, nil
 		}
 		return gelfChunks(compressed(text, r.Options["gelf-compression-type"], r.Options.Int("gelf-compression-level", flate.BestSpeed)))
 	}}, nil
@@ -53,10 +55,22 @@ func gelfText(r record, m message) []byte {
 		"_command": r.Source.Command, "_tag": r.Source.Tag, "_created": r.Source.Created.Format(time.RFC3339Nano),
 	}
 	for name, value := range r.Source.Attributes {
-		fields["_"+strings.TrimPrefix(name, "_")] = value
+		fields[gelfField(name)] = value
 	}
 	text, _ := json.Marshal(fields) // texts and numbers can always be encoded
 	return text
+}
+
+// notInGELFField matches the characters that GELF forbids in the name of a field.
+var notInGELFField = regexp.MustCompile(`[^\w.-]`)
+
+// gelfField returns the additional field for a label or a variable. The field _id is reserved.
+func gelfField(name string) string {
+	field := "_" + notInGELFField.ReplaceAllString(strings.TrimPrefix(name, "_"), "_")
+	if field == "_id" {
+		return "_label_id"
+	}
+	return field
 }
 
 func compressed(text []byte, kind string, level int) []byte {
@@ -80,14 +94,14 @@ func compressed(text []byte, kind string, level int) []byte {
 }
 
 // gelfChunks returns the packets of a message.
-func gelfChunks(text []byte) [][]byte {
+func gelfChunks(text []byte) ([][]byte, error) {
 	if len(text) <= gelfChunk {
-		return [][]byte{text}
+		return [][]byte{text}, nil
 	}
 	const most = gelfChunk - gelfHeader
 	count := (len(text) + most - 1) / most
 	if count > gelfMaxChunks {
-		return nil
+		return nil, errors.New("a message is too large for GELF over UDP: select fewer labels and variables, or use tcp://")
 	}
 	id := make([]byte, 8)
 	rand.Read(id)
@@ -97,5 +111,5 @@ func gelfChunks(text []byte) [][]byte {
 		chunk = append(chunk, byte(i), byte(count))
 		chunks = append(chunks, append(chunk, text[i*most:min((i+1)*most, len(text))]...))
 	}
-	return chunks
+	return chunks, nil
 }

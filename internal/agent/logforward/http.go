@@ -10,8 +10,16 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
+)
+
+const (
+	// longestAnswer limits how much of an answer is read, and loggedAnswer how much of it is logged.
+	longestAnswer, loggedAnswer = 64 << 10, 1 << 10
+	// longestRetryAfter limits how long a receiver can make the agent wait.
+	longestRetryAfter = 10 * time.Minute
 )
 
 // web is a sender that posts messages to a URL.
@@ -27,6 +35,8 @@ type web struct {
 	// refused reports whether an answer means that the receiver will never accept the content. If it is
 	// nil, the status decides.
 	refused func(status int, answer []byte) bool
+	// accepted, if it is set, returns an error if an answer with a status of success reports a problem.
+	accepted func(answer []byte) error
 }
 
 // newWeb returns a sender without encode. The proxy is that of the agent's environment, unless
@@ -79,14 +89,16 @@ func (w *web) send(ctx context.Context, messages []message) error {
 		return err
 	}
 	defer response.Body.Close()
-	const longestAnswer = 1024
-	answer, _ := io.ReadAll(io.LimitReader(response.Body, longestAnswer)) // only for messages
+	answer, _ := io.ReadAll(io.LimitReader(response.Body, longestAnswer)) // the status is enough
 	if response.StatusCode/100 == 2 {
+		if w.accepted != nil {
+			return w.accepted(answer)
+		}
 		return nil
 	}
 	err = answerError{
 		summary: strings.TrimSpace(fmt.Sprintf("the receiver answers with %d %s", response.StatusCode, http.StatusText(response.StatusCode))),
-		answer:  string(bytes.TrimSpace(answer)),
+		answer:  string(bytes.TrimSpace(answer[:min(len(answer), loggedAnswer)])),
 	}
 	refused := w.refused
 	if refused == nil {
@@ -95,7 +107,16 @@ func (w *web) send(ctx context.Context, messages []message) error {
 	if refused(response.StatusCode, answer) {
 		return refusedError{err}
 	}
-	return err
+	return laterError{err, retryAfter(response.Header.Get("Retry-After"))}
+}
+
+// retryAfter returns the time in the header Retry-After: seconds or a date (RFC 9110, 10.2.3).
+func retryAfter(header string) time.Duration {
+	if at, err := http.ParseTime(header); err == nil {
+		return min(time.Until(at), longestRetryAfter)
+	}
+	seconds, _ := strconv.ParseUint(header, 10, 32) // 0 if the header is missing
+	return min(time.Duration(seconds)*time.Second, longestRetryAfter)
 }
 
 func refusedByStatus(status int, _ []byte) bool {

@@ -35,9 +35,10 @@ func (j journald) send(_ context.Context, messages []message) error {
 		delete(fields, "")
 		if m.part != nil {
 			maps.Copy(fields, map[string]string{
-				"CONTAINER_PARTIAL_ID": m.part.id, "CONTAINER_PARTIAL_ORDINAL": strconv.Itoa(m.part.ordinal), "CONTAINER_PARTIAL_LAST": strconv.FormatBool(m.part.last),
+				"CONTAINER_PARTIAL_ID": j.Source.ID + "-" + m.part.id, "CONTAINER_PARTIAL_ORDINAL": strconv.Itoa(m.part.ordinal),
+				"CONTAINER_PARTIAL_LAST": strconv.FormatBool(!m.more),
 			})
-			if !m.part.last {
+			if m.more {
 				fields["CONTAINER_PARTIAL_MESSAGE"] = "true"
 			}
 		}
@@ -55,13 +56,14 @@ var reservedField = regexp.MustCompile(`^(OBJECT_|COREDUMP_|SYSLOG_|CONTAINER_(I
 	`^(MESSAGE|MESSAGE_ID|PRIORITY|IMAGE_NAME|(USER_)?(UNIT|INVOCATION_ID))$`)
 
 // attributeField returns the field for a label or a variable. Users choose these names, and must not be
-// able to make a line look like one of another unit or container.
+// able to make a line look like one of another unit or container. The journal drops fields whose name begins
+// with a digit, or has more than 64 characters.
 func attributeField(name string) string {
 	field := journalField(name)
-	if reservedField.MatchString(field) {
-		return "LABEL_" + field
+	if reservedField.MatchString(field) || field != "" && field[0] <= '9' {
+		field = "LABEL_" + field
 	}
-	return field
+	return field[:min(len(field), 64)]
 }
 
 // journalField returns a name that the journal accepts: upper case letters, digits and underscores, but

@@ -11,6 +11,7 @@ func TestJournalFieldsOfAttributesAreNotReserved(t *testing.T) {
 		"unit":                 "LABEL_UNIT",
 		"SYSLOG_IDENTIFIER":    "LABEL_SYSLOG_IDENTIFIER",
 		"container_name":       "LABEL_CONTAINER_NAME",
+		"2fa":                  "LABEL_2FA",
 		"message":              "LABEL_MESSAGE",
 	} {
 		if got := attributeField(name); got != want {

@@ -348,7 +348,11 @@ func TestLokiStreams(t *testing.T) {
 	})
 	n.write("one", "", "refused", "two")
 	n.forward("loki", "loki-url="+address+"/loki/api/v1/push", "loki-tenant-id=acme", "loki-external-labels=job=test,name={{.Name}}", "env=TEAM")
-	r.expect(`acmemap\[TEAM:shop host:m1 job:test name:web.1 source:stdout swarm_service:web\]one`, ".*]two")
+	r.expect(`acmemap\[TEAM:shop host:m1 job:test name:web.1 source:stdout swarm_service:web task_id:0123456789abcdef\]one`,
+		`.* source:warren .*\[warren: lines from \S+ on are missing here: this receiver did not accept them\]`, ".*]two")
+	if got := <-n.problems; !strings.HasPrefix(got, "some lines are missing at the receiver of the logs: the receiver answers with 400") {
+		t.Errorf("problem: got %q", got)
+	}
 	n.store.End("task")
 	n.forwarder.Wait()
 	if figures := n.forwarder.Figures(); figures.Refused != 1 {
@@ -356,7 +360,8 @@ func TestLokiStreams(t *testing.T) {
 	}
 }
 
-// A server answers 400 to everything if the URL begins with http:// but the port needs TLS.
+// A server answers 400 to everything if the URL begins with http:// but the port needs TLS, also if it has
+// accepted lines before it got TLS.
 func TestOutputWaitsForReceiverThatRefusesEverything(t *testing.T) {
 	t.Parallel()
 	n, r := newNode(t, nil), newReceiver(t)
@@ -368,9 +373,13 @@ func TestOutputWaitsForReceiverThatRefusesEverything(t *testing.T) {
 		r.lines <- string(content)
 		return http.StatusNoContent
 	})
-	n.write("one", "two")
+	corrected.Store(true)
 	n.forward("loki", "loki-url="+address)
-	if got := <-n.problems; !strings.Contains(got, "400") {
+	n.write("zero")
+	r.expect("(?s).*zero.*")
+	corrected.Store(false)
+	n.write("", "one", "two")
+	if got := <-n.problems; !strings.HasPrefix(got, "cannot send") || !strings.Contains(got, "400") {
 		t.Errorf("problem: got %q", got)
 	}
 	corrected.Store(true)

@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/cuemby/warren/internal/logdriver"
+	"github.com/cuemby/warren/internal/texts"
 )
 
 // lokiLabels returns the labels that Grafana's driver for Docker gives to the lines of a container.
@@ -31,8 +34,32 @@ func lokiLabels(r record, info logdriver.Info) (map[string]string, error) {
 		}
 		labels[name] = value
 	}
-	maps.Copy(labels, info.ExtraAttributes(func(name string) string { return strings.NewReplacer("-", "_", ".", "_").Replace(name) }))
+	maps.Copy(labels, info.ExtraAttributes(lokiName))
 	return labels, nil
+}
+
+var notInLokiName = regexp.MustCompile(`\W`)
+
+// lokiName returns a name that Loki accepts for a label: letters, digits and underscores. It does not
+// begin with a digit, or with the two underscores of Loki's own labels.
+func lokiName(name string) string {
+	name = notInLokiName.ReplaceAllString(name, "_")
+	if name == "" || name[0] <= '9' || strings.HasPrefix(name, "__") {
+		return "label_" + name
+	}
+	return name
+}
+
+// lokiStream returns the labels of a task's stream, within Loki's default limits. Each task has its own
+// stream, because Loki refuses lines that are much older than the newest line of their stream.
+func lokiStream(s source) map[string]string {
+	const longestName, longestValue = 1024, 2048
+	labels := map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(s.Labels)) { // two names can have the same result
+		labels[texts.Head(lokiName(name), longestName)] = texts.Head(s.Labels[name], longestValue)
+	}
+	labels["task_id"] = s.ID
+	return labels
 }
 
 // openLoki returns a sender for Loki's push API
@@ -52,7 +79,8 @@ func openLoki(r record) (sender, error) {
 	if tenant := r.Options["loki-tenant-id"]; tenant != "" {
 		w.header.Set("X-Scope-Orgid", tenant)
 	}
-	w.encode = func(messages []message) ([]byte, error) { return lokiText(r.Source.Labels, messages) }
+	labels := lokiStream(r.Source)
+	w.encode = func(messages []message) ([]byte, error) { return lokiText(labels, messages) }
 	w.refused = func(status int, _ []byte) bool {
 		// Loki's own clients keep the lines only after these answers.
 		return status/100 == 4 && status != http.StatusTooManyRequests && status != http.StatusUnauthorized && status != http.StatusForbidden && status != http.StatusNotFound
@@ -65,7 +93,7 @@ func lokiText(labels map[string]string, messages []message) ([]byte, error) {
 		Labels map[string]string `json:"stream"`
 		Values [][2]string       `json:"values"`
 	}
-	streams := map[bool]*stream{}
+	streams := map[string]*stream{}
 	content := struct {
 		Streams []*stream `json:"streams"`
 	}{}
@@ -73,11 +101,15 @@ func lokiText(labels map[string]string, messages []message) ([]byte, error) {
 		if m.blank() {
 			continue
 		}
-		s := streams[m.stderr]
+		source := m.stream()
+		if m.notice {
+			source = "warren" // a notice can be much newer than the lines that follow it
+		}
+		s := streams[source]
 		if s == nil {
 			s = &stream{Labels: maps.Clone(labels)}
-			s.Labels["source"] = m.stream()
-			streams[m.stderr] = s
+			s.Labels["source"] = source
+			streams[source] = s
 			content.Streams = append(content.Streams, s)
 		}
 		s.Values = append(s.Values, [2]string{strconv.FormatInt(m.at.UnixNano(), 10), string(m.text)})

@@ -1,7 +1,9 @@
 package logforward
 
 import (
+	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -9,7 +11,10 @@ import (
 	common "go.opentelemetry.io/proto/otlp/common/v1"
 	logsv1 "go.opentelemetry.io/proto/otlp/logs/v1"
 	resource "go.opentelemetry.io/proto/otlp/resource/v1"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/cuemby/warren/internal/texts"
 )
 
 // openOTLP returns a sender for OpenTelemetry's protocol over HTTP
@@ -28,12 +33,40 @@ func openOTLP(r record) (sender, error) {
 		return nil, err
 	}
 	w.zip, w.timeout = r.Options["otlp-compression"] != "none", r.Options.Duration("otlp-timeout", 10*time.Second)
-	for name, value := range r.Options.Pairs("otlp-headers") {
-		w.header.Set(name, value)
+	if w.header, err = r.Options.Headers("otlp-headers"); err != nil {
+		return nil, fmt.Errorf("otlp-headers %w", err)
 	}
+	w.accepted = otlpPartialSuccess
 	w.header.Set("Content-Type", "application/x-protobuf")
 	w.encode = func(messages []message) ([]byte, error) { return proto.Marshal(otlpData(r.Source, messages)) }
 	return w, nil
+}
+
+// otlpPartialSuccess returns a partialError if an ExportLogsServiceResponse says that records were
+// rejected. It does not use the generated type, whose package would add a gRPC gateway to the agent.
+func otlpPartialSuccess(answer []byte) error {
+	const partialSuccess, rejectedLogRecords, errorMessage = 1, 1, 2 // numbers of fields
+	partial, _ := protowire.ConsumeBytes(protoField(answer, partialSuccess, protowire.BytesType))
+	rejected, _ := protowire.ConsumeVarint(protoField(partial, rejectedLogRecords, protowire.VarintType))
+	if rejected == 0 {
+		return nil
+	}
+	text, _ := protowire.ConsumeBytes(protoField(partial, errorMessage, protowire.BytesType))
+	return partialError{answerError{"the receiver has rejected them", texts.Head(string(text), loggedAnswer)}, int(min(rejected, math.MaxInt32))}
+}
+
+// protoField returns the encoded value of a field in a message of protobuf, or nil.
+func protoField(message []byte, number protowire.Number, kind protowire.Type) []byte {
+	for {
+		n, k, size := protowire.ConsumeField(message)
+		if size < 0 {
+			return nil
+		}
+		if n == number && k == kind {
+			return message[protowire.SizeTag(n):size]
+		}
+		message = message[size:]
+	}
 }
 
 // otlpData returns messages with the attributes of OpenTelemetry's semantic conventions. The result has

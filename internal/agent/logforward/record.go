@@ -3,7 +3,6 @@ package logforward
 import (
 	"fmt"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/cuemby/warren/internal/agent/logs"
@@ -48,6 +47,9 @@ type source struct {
 func newRecord(log *warrenv1.LogOptions, filled logdriver.Options, info logdriver.Info) (record, error) {
 	options := logdriver.Options(log.GetOptions())
 	info.Config = options
+	if options["container-name"] == "docker" {
+		info.ContainerName = logdriver.DockerName(info)
+	}
 	r := record{Driver: log.GetDriver(), Spec: options, Options: filled, Source: source{
 		ID: info.ContainerID, ShortID: info.ID(), Name: info.Name(), Host: info.NodeHostname,
 		Service: info.ContainerLabels[logdriver.LabelService], Stack: info.ContainerLabels[logdriver.LabelStack],
@@ -78,28 +80,3 @@ func (r record) file(option string) ([]byte, error) {
 	}
 	return content, nil
 }
-
-// message is one line of output, or a part of a long line.
-type message struct {
-	at     time.Time
-	stderr bool
-	text   []byte
-	part   *part // nil for a whole line
-}
-
-// part describes a part of a line that is longer than an entry of the stored output.
-type part struct {
-	id      string // the same for all parts of a line
-	ordinal int    // from 1 on
-	last    bool
-}
-
-func (m message) stream() string {
-	if m.stderr {
-		return "stderr"
-	}
-	return "stdout"
-}
-
-// blank reports whether a message contains no text. Most receivers refuse such messages.
-func (m message) blank() bool { return strings.TrimSpace(string(m.text)) == "" }

@@ -38,8 +38,9 @@ var errClosed = errors.New("the receiver has closed the connection")
 // stream is a connection whose protocol has no confirmations.
 type stream struct {
 	net.Conn
-	raw   *counted
-	ended chan error // receives the reason why the receiver's side has ended, once
+	raw     *counted
+	ended   chan error // receives the reason why the receiver's side has ended, once
+	watched bool       // onClose was called
 }
 
 // counted is a connection that counts the written bytes.
@@ -100,8 +101,12 @@ func (s *stream) send(ctx context.Context, data []byte) error {
 }
 
 // onClose calls f when the receiver closes the connection, or when it has failed. Receivers send
-// nothing, so the content is ignored.
+// nothing, so the content is ignored. Only the first call has an effect, and none if s is nil.
 func (s *stream) onClose(f func(error)) {
+	if s == nil || s.watched {
+		return
+	}
+	s.watched = true
 	go func() {
 		_, err := io.Copy(io.Discard, s.Conn)
 		s.ended <- err
@@ -200,13 +205,17 @@ type plain struct {
 	packets bool
 	// encode returns the packets of a message, or its text in the stream. It returns nothing for messages
 	// that the receiver does not accept.
-	encode func(message) [][]byte
+	encode func(message) ([][]byte, error)
 }
 
 func (p *plain) send(ctx context.Context, messages []message) error {
 	var text []byte
 	for _, m := range messages {
-		for _, packet := range p.encode(m) {
+		packets, err := p.encode(m)
+		if err != nil {
+			return err
+		}
+		for _, packet := range packets {
 			if !p.packets {
 				text = append(text, packet...)
 				continue

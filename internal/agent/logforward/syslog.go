@@ -1,6 +1,7 @@
 package logforward
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -47,9 +48,9 @@ func openSyslog(ctx context.Context, r record) (sender, error) {
 		var conn *stream
 		if conn, err = dial(ctx, to, secure); err == nil {
 			packets := to.Scheme == "udp" || to.Scheme == "unixgram"
-			return &plain{conn: conn, packets: packets, encode: func(m message) [][]byte {
+			return &plain{conn: conn, packets: packets, encode: func(m message) ([][]byte, error) {
 				if len(m.text) == 0 {
-					return nil
+					return nil, nil
 				}
 				text := syslogText(r, m)
 				switch {
@@ -59,7 +60,7 @@ func openSyslog(ctx context.Context, r record) (sender, error) {
 				default:
 					text += "\n" // RFC 6587, 3.4.2
 				}
-				return [][]byte{[]byte(text)}
+				return [][]byte{[]byte(text)}, nil
 			}}, nil
 		}
 	}
@@ -70,10 +71,10 @@ func openSyslog(ctx context.Context, r record) (sender, error) {
 // github.com/RackSec/srslog).
 func syslogText(r record, m message) string {
 	facility, _ := logdriver.Facility(r.Options["syslog-facility"]) // Check has refused wrong names
-	priority, tag, pid := facility<<3|m.severity(), r.Source.Tag, os.Getpid()
+	priority, tag, pid := facility<<3|m.severity(), strings.ReplaceAll(r.Source.Tag, "\n", " "), os.Getpid()
 	modern := func(layout string) string {
-		tag := strings.Join(strings.Fields(tag), "_") // RFC 5424, 6: spaces separate the fields
-		return fmt.Sprintf("<%d>1 %s %s %s %d %s - %s", priority, m.at.Local().Format(layout), r.Source.Host, tag, pid, tag, m.text)
+		host, app, id := syslogField(r.Source.Host, 255), syslogField(tag, 48), syslogField(tag, 32)
+		return fmt.Sprintf("<%d>1 %s %s %s %d %s - %s", priority, m.at.Local().Format(layout), host, app, pid, id, m.text)
 	}
 	switch r.Options["syslog-format"] {
 	case "rfc5424":
@@ -84,4 +85,16 @@ func syslogText(r record, m message) string {
 		return fmt.Sprintf("<%d>%s %s %s[%d]: %s", priority, m.at.Local().Format(time.Stamp), r.Source.Host, tag, pid, m.text)
 	}
 	return fmt.Sprintf("<%d>%s %s[%d]: %s", priority, m.at.Local().Format(time.Stamp), tag, pid, m.text)
+}
+
+// syslogField returns a field of the header as RFC 5424, 6 demands it: printable ASCII without spaces, and
+// of limited length.
+func syslogField(text string, limit int) string {
+	text = strings.Map(func(r rune) rune {
+		if r < '!' || r > '~' {
+			return '_'
+		}
+		return r
+	}, strings.Join(strings.Fields(text), "_"))
+	return cmp.Or(text[:min(len(text), limit)], "-")
 }

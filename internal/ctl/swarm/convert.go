@@ -327,9 +327,11 @@ func (c *conversion) resources(service string, t taskSpec, to *composeService) {
 
 // logging converts the log driver. Warren stores the output of tasks itself.
 func (c *conversion) logging(service string, d *driver, to *composeService) {
-	switch {
-	case d == nil || d.Name == "":
-	case d.Name == "json-file" || d.Name == "local" || d.Name == "none" || slices.Contains(logdriver.Names(), d.Name):
+	if d == nil || d.Name == "" {
+		return
+	}
+	switch _, forwards := logdriver.ByName(d.Name); {
+	case d.Name == "json-file" || d.Name == "local" || d.Name == "none" || forwards:
 		to.Logging = &composeLogging{Driver: d.Name, Options: d.Options}
 	default:
 		c.note("service %s: the log driver %s was left out; Warren stores the output, and `warrenctl service logs` shows it", service, d.Name)

@@ -1,6 +1,7 @@
 package dockerapi
 
 import (
+	"cmp"
 	"maps"
 	"net/http"
 	"strconv"
@@ -13,10 +14,12 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// The options that limit the files in which the node keeps the output. They exist for each driver.
+// The options that limit the files in which the node keeps the output. They exist for each driver. With
+// drivers that send the output to another system, Docker's names begin with cachePrefix.
 const (
-	maxSize = "max-size"
-	maxFile = "max-file"
+	maxSize     = "max-size"
+	maxFile     = "max-file"
+	cachePrefix = "cache-"
 )
 
 // logToDocker returns the log driver of a task, or nil if the task has no settings for its output.
@@ -69,17 +72,19 @@ func logFromDocker(d *swarm.Driver) (*warrenv1.LogOptions, error) {
 			return nil, problem(http.StatusBadRequest, "there is no log driver %s: use json-file, local, none, %s", d.Name, strings.Join(logdriver.Names(), ", "))
 		}
 		to.Options = maps.Clone(orNone(d.Options))
-		delete(to.Options, maxSize)
-		delete(to.Options, maxFile)
+		for _, name := range []string{maxSize, maxFile} {
+			delete(to.Options, name)
+			delete(to.Options, cachePrefix+name)
+		}
 	}
-	if text := d.Options[maxSize]; text != "" {
+	if text := cmp.Or(d.Options[maxSize], d.Options[cachePrefix+maxSize]); text != "" {
 		size, err := units.FromHumanSize(text) // as in moby: daemon/logger/jsonfilelog
 		if err != nil {
 			return nil, problem(http.StatusBadRequest, "the log option max-size is %q: write for example 10m", text)
 		}
 		to.MaxSizeBytes = size
 	}
-	if text := d.Options[maxFile]; text != "" {
+	if text := cmp.Or(d.Options[maxFile], d.Options[cachePrefix+maxFile]); text != "" {
 		files, err := strconv.ParseUint(text, 10, 32)
 		if err != nil {
 			return nil, problem(http.StatusBadRequest, "the log option max-file is %q: write a number", text)
