@@ -1,72 +1,79 @@
 package proxy
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strconv"
-	"strings"
 	"syscall"
 	"testing"
-
-	"github.com/caddyserver/caddy/v2"
-	"github.com/caddyserver/caddy/v2/modules/caddyhttp"
-	"github.com/caddyserver/caddy/v2/modules/caddyhttp/reverseproxy"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// BenchmarkRequest compares this proxy, which has 10,000 other routes, with a reverse_proxy of
-// Caddy that has one upstream. Both send small requests to the same task. As in production, Caddy
-// has its default log, from which warren-ingress excludes the proxy. The case "direct" measures the
-// cost without a proxy. It runs first, because the first benchmark of a process is slower than the
-// others. Compare the processor time (cpu-ns/op): other programs on the machine affect it less than
-// the duration.
+// BenchmarkRequest sends requests through a proxy that has 10,000 other routes. The case "direct"
+// measures the cost without a proxy. It runs first, because the first benchmark of a process is
+// slower than the others. Compare the processor time (cpu-ns/op), which includes the client and the
+// task: other programs on the machine affect it less than the duration.
 func BenchmarkRequest(b *testing.B) {
-	page := strings.Repeat("x", 1000)
-	server := httptest.NewServer(name(page))
+	data := bytes.Repeat([]byte("some text "), 1<<20)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		size, _ := strconv.Atoi(r.URL.RawQuery)
+		if r.URL.Path == "/page" { // without a length
+			w.Header().Set("Content-Type", "text/html")
+		} else {
+			w.Header().Set("Content-Type", "image/png")
+			w.Header().Set("Content-Length", r.URL.RawQuery)
+		}
+		_, _ = w.Write(data[:size])
+	}))
 	defer server.Close()
 
-	warren := New(Options{Observe: func(*Request) {}})
-	if err := warren.Provision(caddyContext(b, "discard")); err != nil {
+	proxy := New(Options{Observe: func(*Request) {}})
+	if err := proxy.Provision(caddyContext(b, "discard")); err != nil {
 		b.Fatal(err)
 	}
-	defer warren.Close()
-	warren.Apply(manyRoutes(10_000))
-	warren.Apply(&warrenv1.IngressUpdate{Services: []*warrenv1.WebService{{
+	defer proxy.Close()
+	proxy.Apply(manyRoutes(10_000))
+	proxy.Apply(&warrenv1.IngressUpdate{Services: []*warrenv1.WebService{{
 		ServiceId: "shop", Routes: []*warrenv1.Route{{Host: "shop.test", Scheme: warrenv1.RouteScheme_ROUTE_SCHEME_HTTP}},
 		Groups: []*warrenv1.WebTaskGroup{webGroup(1, webTask(b, "task", server.URL))},
 	}}})
-
-	plain := &reverseproxy.Handler{Upstreams: reverseproxy.UpstreamPool{{Dial: strings.TrimPrefix(server.URL, "http://")}}}
-	if err := plain.Provision(caddyContext(b, "stderr")); err != nil {
-		b.Fatal(err)
-	}
-	defer func() { _ = plain.Cleanup() }()
+	front := httptest.NewServer(proxy)
+	defer front.Close()
 
 	for _, c := range []struct {
-		name    string
-		handler http.Handler
-	}{{"direct", server.Config.Handler}, {"warren", warren}, {"caddy", serve(b, plain)}} {
+		name, method, url string
+		sent, received    int
+	}{
+		{"direct", http.MethodGet, server.URL + "/file", 0, 1000},
+		{"get", http.MethodGet, front.URL + "/file", 0, 1000},
+		{"get-compressed", http.MethodGet, front.URL + "/page", 0, 20_000},
+		{"post", http.MethodPost, front.URL + "/file", 1000, 1000},
+		{"post-compressed", http.MethodPost, front.URL + "/page", 1000, 20_000},
+		{"download", http.MethodGet, front.URL + "/file", 0, 4 << 20},
+		{"upload", http.MethodPost, front.URL + "/file", 4 << 20, 1000},
+	} {
 		b.Run(c.name, func(b *testing.B) {
-			front := httptest.NewServer(c.handler)
-			defer front.Close()
 			client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1000}}
 			defer client.CloseIdleConnections()
+			url := c.url + "?" + strconv.Itoa(c.received)
 			b.ReportAllocs()
 			b.SetParallelism(16)
 			before := processorTime(b)
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {
-					r, _ := http.NewRequestWithContext(b.Context(), http.MethodGet, front.URL, nil)
+					r, _ := http.NewRequestWithContext(b.Context(), c.method, url, bytes.NewReader(data[:c.sent]))
 					r.Host = "shop.test"
 					response, err := client.Do(r)
 					if err != nil {
 						b.Error(err)
 						return
 					}
-					if n, err := io.Copy(io.Discard, response.Body); n != int64(len(page)) || err != nil {
+					if n, err := io.Copy(io.Discard, response.Body); n != int64(c.received) || err != nil {
 						b.Errorf("%d bytes, %v", n, err)
 					}
 					response.Body.Close()
@@ -75,16 +82,6 @@ func BenchmarkRequest(b *testing.B) {
 			b.ReportMetric(float64(processorTime(b)-before)/float64(b.N), "cpu-ns/op")
 		})
 	}
-}
-
-// serve prepares requests as Caddy's HTTP server does.
-func serve(t testing.TB, h caddyhttp.MiddlewareHandler) http.Handler {
-	server := &caddyhttp.Server{}
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := h.ServeHTTP(w, caddyhttp.PrepareRequest(r, caddy.NewReplacer(), w, server), nil); err != nil {
-			t.Errorf("ServeHTTP: %v", err)
-		}
-	})
 }
 
 func processorTime(b *testing.B) int64 {

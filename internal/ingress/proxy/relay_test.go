@@ -5,11 +5,14 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/http/httptrace"
 	"net/textproto"
 	"strconv"
 	"strings"
 	"testing"
+
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // TestHeadersThroughProxy sends a request that relay sends, and one that only Caddy's handler can send.
@@ -107,6 +110,100 @@ func TestNoInformationalResponseOverHTTP10(t *testing.T) {
 		fmt.Fprintf(conn, "%s / HTTP/1.0\r\nHost: shop.test\r\n\r\n", method)
 		if response, err := io.ReadAll(conn); err != nil || !strings.HasPrefix(string(response), "HTTP/1.0 200 OK\r\n") {
 			t.Errorf("%s: %q, %v", method, response, err)
+		}
+	}
+}
+
+func TestRequestTrailersReachTask(t *testing.T) {
+	in := newIngress(t)
+	_, task := startTask(t, "task", func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		fmt.Fprint(w, string(body), r.Trailer)
+	})
+	in.Apply(&warrenv1.IngressUpdate{Services: []*warrenv1.WebService{{
+		ServiceId: "shop", Groups: []*warrenv1.WebTaskGroup{webGroup(1, task)},
+		Routes: []*warrenv1.Route{{Host: "shop.test", Scheme: warrenv1.RouteScheme_ROUTE_SCHEME_BOTH}},
+	}}})
+	// Over HTTP/2, a request can have both a length and trailers.
+	for url, length := range map[string]int64{in.plain.URL: -1, in.secure.URL: 5} {
+		r, _ := http.NewRequestWithContext(t.Context(), http.MethodPut, url, strings.NewReader("order"))
+		r.Host, r.ContentLength, r.Trailer = "shop.test", length, http.Header{"X-Sum": {"7"}}
+		response, err := in.client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+		if text, err := io.ReadAll(response.Body); err != nil || string(text) != "ordermap[X-Sum:[7]]" {
+			t.Errorf("%s: the task received %q, %v", response.Proto, text, err)
+		}
+	}
+}
+
+// The task decides whether the client sends the body.
+func TestExpectContinue(t *testing.T) {
+	client, task := newIngress(t).connectBoth(t, "PUT / HTTP/1.1\r\nHost: shop.test\r\nExpect: 100-continue\r\nContent-Length: 4\r\n\r\n")
+	if got := readHeader(t, task); !strings.Contains(got, "Expect: 100-continue") {
+		t.Errorf("the task received\n%s", got)
+	}
+	fmt.Fprint(task, "HTTP/1.1 100 Continue\r\n\r\n")
+	if got := readHeader(t, client); !strings.HasPrefix(got, "HTTP/1.1 100 ") {
+		t.Errorf("the client received\n%s", got)
+	}
+	fmt.Fprint(client, "\r\n\r\n")
+	readHeader(t, task) // the body
+	fmt.Fprint(task, "HTTP/1.1 204 No Content\r\n\r\n")
+	got := readHeader(t, client)
+	if strings.HasPrefix(got, "HTTP/1.1 100 ") { // one is from Go's server, and one from the task
+		got = readHeader(t, client)
+	}
+	if !strings.HasPrefix(got, "HTTP/1.1 204 ") {
+		t.Errorf("the client received\n%s", got)
+	}
+}
+
+// These responses are sent without a delay although they have a length.
+func TestIncrementalResponseIsNotBuffered(t *testing.T) {
+	for _, header := range []string{"Incremental: ?1", "Incremental: ?1;a=b", "Content-Type: text/event-stream"} {
+		t.Run(header, func(t *testing.T) {
+			client, task := newIngress(t).connectBoth(t, "GET / HTTP/1.1\r\nHost: shop.test\r\n\r\n")
+			readHeader(t, task)
+			fmt.Fprint(task, "HTTP/1.1 200 OK\r\nContent-Length: 100\r\n"+header+"\r\n\r\n")
+			readHeader(t, client)
+			fmt.Fprint(task, "first\r\n\r\n")
+			readHeader(t, client)
+		})
+	}
+}
+
+// gRPC reports most errors in a response that consists of a single frame with headers.
+func TestGRPCResponseWithoutMessages(t *testing.T) {
+	in := newIngress(t)
+	task := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/grpc")
+		w.Header().Set("Grpc-Status", "12")
+		if r.URL.Path == "/announced" {
+			w.Header().Set("Trailer", "Grpc-Message") // and never sent
+			_ = http.NewResponseController(w).Flush()
+		}
+	}))
+	task.Config.Protocols = new(http.Protocols)
+	task.Config.Protocols.SetUnencryptedHTTP2(true)
+	task.Start()
+	defer task.Close()
+	in.Apply(&warrenv1.IngressUpdate{Services: []*warrenv1.WebService{{
+		ServiceId: "api", Routes: []*warrenv1.Route{{Host: "api.test"}},
+		Groups: []*warrenv1.WebTaskGroup{webGroup(1, webTask(t, "task", task.URL))},
+	}}})
+	for path, length := range map[string]int64{"/": 0, "/announced": -1} {
+		r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, in.secure.URL+path, strings.NewReader("call"))
+		r.Host, r.Header = "api.test", http.Header{"Content-Type": {"application/grpc"}}
+		response, err := in.client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+		if _, err := io.ReadAll(response.Body); err != nil || response.ContentLength != length || response.Header.Get("Grpc-Status") != "12" {
+			t.Errorf("%s: length %d, %v, %v", path, response.ContentLength, response.Header, err)
 		}
 	}
 }
