@@ -31,7 +31,7 @@ const (
 // proxies run on the same machine, send the requests to the same task, use the same certificate,
 // and write an access log. The clients send requests over HTTPS without a pause, and use the same
 // two processors as the proxy and the task. In each round, the proxies are measured one after the
-// other.
+// other. Requests and responses with larger bodies are measured only with warren-ingress.
 func measureIngress(ctx context.Context, b *bench) (err error) {
 	c, err := b.startCluster(ctx, 1)
 	if err != nil {
@@ -67,10 +67,18 @@ func measureIngress(ctx context.Context, b *bench) (err error) {
 		c.closers = append(c.closers, closer(p.process.stop))
 	}
 	for _, way := range []struct {
-		name string
-		args []string
-	}{{name: "h1"}, {name: "h2", args: []string{"--http2"}}} {
-		if err := b.compareProxies(ctx, machine, proxies, way.name, append([]string{hello, "load", "https://" + routeHost + "/quiet", "--ca", pair.certificate}, way.args...)); err != nil {
+		name, path string
+		args       []string
+		proxies    []*proxy
+	}{
+		{"h1", "/quiet", nil, proxies},
+		{"h2", "/quiet", []string{"--http2"}, proxies},
+		{"post_1kib", "/transfer", []string{"--post", "1024"}, proxies[:1]},
+		{"upload_1mib", "/transfer", []string{"--post", "1048576"}, proxies[:1]},
+		{"download_1mib", "/transfer?size=1048576", nil, proxies[:1]},
+	} {
+		load := append([]string{hello, "load", "https://" + routeHost + way.path, "--ca", pair.certificate}, way.args...)
+		if err := b.compareProxies(ctx, machine, way.proxies, way.name, load); err != nil {
 			return fmt.Errorf("%s: %w", way.name, err)
 		}
 	}

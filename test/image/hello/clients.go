@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -134,7 +135,7 @@ func (c *plainClient) ask(ctx context.Context) (string, error) {
 	if err := c.conn.SetDeadline(deadline); err != nil {
 		return "", err
 	}
-	if err := c.request.Write(c.conn); err != nil {
+	if err := withNewBody(ctx, c.request).Write(c.conn); err != nil {
 		return "", fmt.Errorf("send the request: %w", err)
 	}
 	response, err := http.ReadResponse(c.reader, c.request)
@@ -157,7 +158,17 @@ func readAnswer(response *http.Response) (string, error) {
 	if response.StatusCode != http.StatusOK {
 		return "", errors.New(response.Status)
 	}
+	body, _, _ = bytes.Cut(body, []byte{0}) // see site.transfer
 	return whoAnswered(body)
+}
+
+// withNewBody returns a copy of a request, whose body nobody has read yet.
+func withNewBody(ctx context.Context, r *http.Request) *http.Request {
+	r = r.WithContext(ctx)
+	if r.GetBody != nil {
+		r.Body, _ = r.GetBody() // the body is in memory
+	}
+	return r
 }
 
 func (c *plainClient) hangUp() {
@@ -191,7 +202,7 @@ func newHTTP2Client(to *target, request *http.Request) *http2Client {
 }
 
 func (c *http2Client) ask(ctx context.Context) (string, error) {
-	response, err := c.transport.RoundTrip(c.request.Clone(ctx))
+	response, err := c.transport.RoundTrip(withNewBody(ctx, c.request))
 	if err != nil {
 		return "", err
 	}

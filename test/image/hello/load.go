@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -29,6 +30,7 @@ func load(ctx context.Context, w io.Writer, args []string) error {
 	http2 := flags.Bool("http2", false, "use HTTP/2")
 	pause := flags.Duration("pause", 0, "pause after each answer")
 	balancer := flags.Bool("balancer", false, "name another client on each connection")
+	post := flags.Int("post", 0, "send POST requests with this number of bytes")
 	if err := flags.Parse(args[1:]); err != nil {
 		return err
 	}
@@ -36,7 +38,11 @@ func load(ctx context.Context, w io.Writer, args []string) error {
 	if err != nil {
 		return err
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, args[0], nil)
+	method := http.MethodGet
+	if *post > 0 {
+		method = http.MethodPost
+	}
+	request, err := http.NewRequestWithContext(ctx, method, args[0], bytes.NewReader(make([]byte, *post)))
 	if err != nil {
 		return err
 	}

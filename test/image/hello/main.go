@@ -46,14 +46,15 @@
 //	                       send this number of bytes to a sink, check that they arrived unchanged,
 //	                       and print the rate
 //	hello load URL --for D --connections N --keepalive=true|false --http2 --pause D
-//	               --resolve ADDRESS --ca FILE --balancer
+//	               --resolve ADDRESS --ca FILE --balancer --post BYTES
 //	                       send requests without a pause, or with a pause after each answer; print
 //	                       the rate, the failures and who answered. If the URL is that of a
 //	                       WebSocket (wss://web/echo), send messages on open WebSockets, and check
 //	                       that each of them returns. --resolve connects to this address instead of
 //	                       the host in the URL, and --ca trusts the certificates in this file.
 //	                       --balancer acts as a load balancer that ends TLS: each connection names
-//	                       another client in X-Forwarded-For
+//	                       another client in X-Forwarded-For. --post sends a body. The path
+//	                       /transfer?size=BYTES receives it, and has an answer of this size
 //
 // A client ends with status 1 if anything failed. These commands cause problems:
 //

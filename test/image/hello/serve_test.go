@@ -77,6 +77,7 @@ func TestHelloServerStopsWithoutLostRequests(t *testing.T) {
 		"kept connections":         {"http", "/quiet"},
 		"a connection per request": {"http", "/quiet", "--keepalive=false"},
 		"HTTP/2":                   {"http", "/quiet", "--http2"},
+		"bodies":                   {"http", "/transfer?size=100000", "--post", "100000"},
 		"WebSockets":               {"ws", "/echo"},
 	} {
 		t.Run(name, func(t *testing.T) {

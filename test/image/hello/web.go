@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"log"
 	"net/http"
 	"net/url"
@@ -35,6 +36,9 @@ func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "/quiet":
 		fmt.Fprint(w, s.me.to(r.RemoteAddr))
 		return
+	case "/transfer":
+		s.transfer(w, r)
+		return
 	case "/flaky":
 		if n, _ := strconv.ParseInt(os.Getenv("FAIL_EVERY"), 10, 64); n > 0 && s.flaky.Add(1)%n == 0 {
 			w.WriteHeader(http.StatusInternalServerError)
@@ -57,6 +61,20 @@ func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, s.me.to(r.RemoteAddr))
 	}
 	log.Printf("%s %s from %s", r.Method, r.URL.Path, r.RemoteAddr)
+}
+
+// transfer receives the body of a request. After the usual answer, it sends as many zero bytes as the
+// parameter "size" says.
+func (s *site) transfer(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
+	size, _ := strconv.Atoi(r.URL.Query().Get("size"))
+	text := s.me.to(r.RemoteAddr)
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Length", strconv.Itoa(len(text)+size))
+	fmt.Fprint(w, text)
+	for zeros := make([]byte, min(size, 64<<10)); size > 0; size -= len(zeros) {
+		_, _ = w.Write(zeros[:min(size, len(zeros))])
+	}
 }
 
 // seenRequest is a request as the server has received it.
