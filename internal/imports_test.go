@@ -37,8 +37,7 @@ var guarded = map[string][]string{
 	"github.com/coreos/go-iptables":    {"internal/agent/overlay/rules/iptables"},
 	"github.com/miekg/dns":             {"internal/agent/overlay/names", "test/"},
 	"github.com/godbus/dbus":           {"internal/agent/overlay/firewall"},
-	"github.com/caddyserver/":          {"internal/ingress", "cmd/warren-ingress", "test/bench/caddy"},
-	"go.uber.org/zap":                  {"internal/ingress", "cmd/warren-ingress"},
+	"github.com/caddyserver/":          {"internal/ingress/certificates"}, // certmagic
 	"github.com/minio/":                {"internal/manager/backupruns"},
 	module + "test/":                   {"test/"}, // no program depends on test code
 }

@@ -14,7 +14,7 @@ import (
 func TestMetricsCountRequestsWithoutRoutes(t *testing.T) {
 	s := &server{parts: newParts(Config{Logger: slog.New(slog.DiscardHandler)})}
 	w := httptest.NewRecorder()
-	s.serve(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil))
+	s.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil))
 	requests := metricstest.Families(t, s.parts.metrics.Gatherer().(*prometheus.Registry))["warren_ingress_requests_total"].GetMetric()
 	if w.Code != http.StatusServiceUnavailable || len(requests) != 1 || requests[0].GetCounter().GetValue() != 1 {
 		t.Errorf("status %d, counted the requests %v", w.Code, requests)

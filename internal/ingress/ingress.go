@@ -79,11 +79,7 @@ func Run(ctx context.Context, c Config, ready func()) error {
 
 	p := newParts(c)
 	defer p.proxy.Close()
-	server, err := newServer(p, sockets, c)
-	if err != nil {
-		return err
-	}
-	defer server.close()
+	server := newServer(p, sockets, c)
 
 	// Requests may still run when ctx ends, so the parts continue.
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -180,7 +176,7 @@ func awaitRoutes(ctx context.Context, link *agentlink.Link, before *predecessor,
 	return nil
 }
 
-// parts contains the parts that do not depend on Caddy's server.
+// parts contains the parts that do not depend on the sockets.
 type parts struct {
 	link         *agentlink.Link
 	proxy        *proxy.Proxy

@@ -360,7 +360,7 @@ func TestIngressProcessServesRouteAndIsReplaced(t *testing.T) {
 			t.Errorf("%s: got %s %s, %v, %.20q", want, response.Proto, response.Status, response.Header, text)
 		}
 	}
-	// Caddy's server removes the header, and refuses the host.
+	// The proxy removes the header, and refuses the host.
 	for host, want := range map[string]int{"shop.internal": http.StatusOK, "..": http.StatusBadRequest} {
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://shop.internal/", nil)
 		if err != nil {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
@@ -12,17 +11,13 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/caddyserver/caddy/v2"
-	"github.com/caddyserver/caddy/v2/modules/caddyhttp"
+	"github.com/mholt/acmez/v3"
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
-	"golang.org/x/net/http/httpguts"
 
 	"github.com/cuemby/warren/internal/ingress/proxy"
 )
@@ -46,48 +41,25 @@ const (
 	http3Farewell = 3 * time.Second
 )
 
-// serverName is the name of the server in Caddy's configuration.
-const serverName = "warren"
-
-// servers contains the servers of this process by their numbers, for the modules that Caddy creates.
-// There are several only in tests.
-var (
-	servers    sync.Map
-	lastServer atomic.Int64
-)
-
-func init() {
-	caddy.RegisterModule(new(handler))
-	caddy.RegisterModule(new(zapCore))
-}
-
 // server has Go's servers for HTTP and HTTPS, and a server for HTTP/3.
 type server struct {
-	id          string
 	parts       *parts
 	sockets     *sockets
 	connections *connections
 	logger      *slog.Logger
 	balancers   []netip.Prefix // see Config.ProxyProtocolFrom
-	caddy       *caddyhttp.Server
-	http, https *http.Server // nil without sockets
-	tls         *tls.Config
+	http, https *http.Server   // nil without sockets
 	draining    atomic.Bool
 	requests    requests
 	altSvc      []string // the header that offers HTTP/3
 }
 
 // newServer prepares a server that accepts no connections yet.
-func newServer(p *parts, sockets *sockets, c Config) (*server, error) {
-	s := &server{id: strconv.FormatInt(lastServer.Add(1), 10), parts: p, sockets: sockets, connections: newConnections(), logger: c.Logger, balancers: c.ProxyProtocolFrom}
+func newServer(p *parts, sockets *sockets, c Config) *server {
+	s := &server{parts: p, sockets: sockets, connections: newConnections(), logger: c.Logger, balancers: c.ProxyProtocolFrom}
 	s.requests.finished = make(chan struct{}, 1)
 	if port := sockets.port(); port != 0 && len(c.ProxyProtocolFrom) == 0 { // load balancers for TCP do not forward UDP
 		s.altSvc = []string{fmt.Sprintf(`h3=":%d"; ma=86400`, port)}
-	}
-	servers.Store(s.id, s)
-	if err := s.provision(); err != nil {
-		s.close()
-		return nil, fmt.Errorf("prepare the HTTP server: %w", err)
 	}
 	if len(sockets.http) > 0 {
 		s.http = s.newHTTPServer()
@@ -97,7 +69,7 @@ func newServer(p *parts, sockets *sockets, c Config) (*server, error) {
 		s.https = s.newHTTPServer()
 		s.https.Protocols.SetHTTP2(true)
 	}
-	return s, nil
+	return s
 }
 
 func (s *server) newHTTPServer() *http.Server {
@@ -124,73 +96,22 @@ func (l serverLog) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// provision creates Caddy's HTTP server, but does not start it: Go's server calls it. It does not use
-// caddy.Run, which would also write files, open an endpoint for administration, and report to systemd
-// that the process is ready.
-func (s *server) provision() error {
-	app, err := json.Marshal(map[string]any{"servers": map[string]any{serverName: map[string]any{
-		"protocols": []string{"h1", "h2"}, "automatic_https": map[string]any{"disable": true}, "tls_connection_policies": []any{map[string]any{}},
-		// Caddy's own limits for bodies are off, because they replace the body. Go's server then no longer
-		// recognizes the header Expect, and waits for the body before it sends a response.
-		"read_idle_timeout": -1, "write_idle_timeout": -1,
-		"routes": []any{map[string]any{"handle": []any{map[string]any{"handler": "warren", "server": s.id}}}},
-	}}})
-	if err != nil {
-		return err
-	}
-	core, err := json.Marshal(map[string]any{"module": "warren", "server": s.id})
-	if err != nil {
-		return err
-	}
-	ctx, err := caddy.ProvisionContext(&caddy.Config{
-		Admin: &caddy.AdminConfig{Disabled: true},
-		Logging: &caddy.Logging{Logs: map[string]*caddy.CustomLog{caddy.DefaultLoggerName: {
-			// The log goes to our core. Nothing reaches the level of Caddy's own one.
-			BaseLog: caddy.BaseLog{Level: "FATAL", CoreRaw: core},
-			// Caddy's proxy describes each request for its log, also if nothing is logged.
-			Exclude: []string{string(new(handler).CaddyModule().ID)},
-		}}},
-		AppsRaw: caddy.ModuleMap{
-			"http": app,
-			// Package certificates answers all challenges of CAs.
-			"tls": json.RawMessage(`{"automation":{"policies":[{"issuers":[{"module":"acme","challenges":{"http":{"disabled":true},"tls-alpn":{"disabled":true}}}]}]}}`),
+// tlsConfig returns the settings for HTTPS over TCP. Go resumes sessions with tickets, and rotates their
+// keys.
+func (s *server) tlsConfig() *tls.Config {
+	return &tls.Config{
+		GetCertificate: s.parts.certificates.GetCertificate,
+		NextProtos:     []string{"h2", "http/1.1", acmez.ACMETLS1Protocol},
+		MinVersion:     tls.VersionTLS12,
+		// For TLS 1.2: only forward secrecy and authenticated encryption. Go's default also has CBC.
+		CipherSuites: []uint16{
+			tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+			tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+			tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 		},
-	})
-	if err != nil {
-		return err
+		// Without P-384 and P-521, with which a client could make each handshake much more expensive.
+		CurvePreferences: []tls.CurveID{tls.X25519MLKEM768, tls.X25519, tls.CurveP256},
 	}
-	module, err := ctx.App("http")
-	if err != nil {
-		return err
-	}
-	s.caddy = module.(*caddyhttp.App).Servers[serverName]
-	for _, policy := range s.caddy.TLSConnPolicies {
-		policy.TLSConfig.GetCertificate = s.parts.certificates.GetCertificate
-	}
-	s.tls = s.caddy.TLSConnPolicies.TLSConfig(ctx)
-	return nil
-}
-
-// ServeHTTP implements http.Handler. Caddy's server describes each request for its logs and for
-// placeholders, which nobody uses here. So only the requests that it would refuse or change pass through
-// it.
-func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if !isClean(r) {
-		s.caddy.ServeHTTP(w, r)
-		return
-	}
-	s.serve(w, r)
-}
-
-// isClean reports whether Caddy's server would pass on a request as it is. It refuses invalid host names,
-// and removes headers that programs can confuse with others, such as X_Real_Ip.
-func isClean(r *http.Request) bool {
-	for name := range r.Header {
-		if strings.ContainsAny(name, "_.") {
-			return false
-		}
-	}
-	return len(r.Method) <= 32 && r.Host != "" && r.Host[0] != '.' && httpguts.ValidHostHeader(r.Host)
 }
 
 // start accepts connections over TCP.
@@ -198,8 +119,9 @@ func (s *server) start() {
 	for _, l := range s.sockets.http {
 		go s.accept(s.http, withClientAddress(&listener{l, s.connections}, s.balancers))
 	}
+	config := s.tlsConfig()
 	for _, l := range s.sockets.https {
-		go s.accept(s.https, tls.NewListener(withClientAddress(&listener{l, s.connections}, s.balancers), s.tls))
+		go s.accept(s.https, tls.NewListener(withClientAddress(&listener{l, s.connections}, s.balancers), config))
 	}
 }
 
@@ -250,9 +172,4 @@ func (s *server) serveHTTP3(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(context.Background(), http3Farewell)
 	defer cancel()
 	_ = h3.Shutdown(bounded) // an error only says that clients had to be interrupted
-}
-
-// close releases what newServer has created.
-func (s *server) close() {
-	servers.Delete(s.id)
 }

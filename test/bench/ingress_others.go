@@ -54,7 +54,7 @@ func newKeyPair(dir, host string) (keyPair, error) {
 // contains the access log.
 func startCaddy(ctx context.Context, machine *namespace, dir string, pair keyPair, port int, task string) (*process, error) {
 	program := filepath.Join(dir, "caddy")
-	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", program, "./test/bench/caddy")
+	build := exec.CommandContext(ctx, "go", "build", "-C", "test/bench/caddy", "-trimpath", "-buildvcs=false", "-o", program, ".")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if output, err := build.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("compile Caddy: %w: %s", err, bytes.TrimSpace(output))

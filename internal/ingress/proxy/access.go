@@ -79,7 +79,7 @@ func (x *exchange) admit(to *route, r *http.Request) bool {
 	case http.StatusServiceUnavailable:
 		x.request.Problem = "the secret with the users of the route has not arrived on this node"
 	case http.StatusUnauthorized:
-		x.Header().Set("WWW-Authenticate", `Basic realm="`+to.host+`", charset="UTF-8"`)
+		x.header().Set("WWW-Authenticate", `Basic realm="`+to.host+`", charset="UTF-8"`)
 	}
 	x.fail(status)
 	return false

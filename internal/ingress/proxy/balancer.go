@@ -10,8 +10,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/caddyserver/caddy/v2/modules/caddyhttp"
-	"github.com/caddyserver/caddy/v2/modules/caddyhttp/reverseproxy"
 	"golang.org/x/net/http/httpguts"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -42,35 +40,6 @@ var (
 	errNoAnswer = errors.New("the task did not begin to answer in the time of the route")
 )
 
-// anyTask is the selection policy of Caddy's handler. It always returns the same upstream, because
-// the balancer chooses the tasks.
-type anyTask struct{ upstream *reverseproxy.Upstream }
-
-func newAnyTask() anyTask {
-	return anyTask{&reverseproxy.Upstream{Host: new(reverseproxy.Host), Dial: "task:80"}}
-}
-
-// Select implements reverseproxy.Selector.
-func (a anyTask) Select(reverseproxy.UpstreamPool, *http.Request, http.ResponseWriter) *reverseproxy.Upstream {
-	return a.upstream
-}
-
-// balancer is the transport of Caddy's handler.
-type balancer struct{ proxy *Proxy }
-
-// RoundTrip implements http.RoundTripper. The request belongs to Caddy's handler, which has copied it
-// for this call.
-func (b balancer) RoundTrip(r *http.Request) (*http.Response, error) {
-	x, ok := caddyhttp.GetVar(r.Context(), exchangeKey).(*exchange)
-	if !ok {
-		return nil, errors.New("the request did not come through Proxy.ServeHTTP")
-	}
-	if x.response != nil {
-		return x.response, nil
-	}
-	return x.roundTrip(r)
-}
-
 // roundTrip sends a request to a task, and returns the start of the response. It may change the request.
 func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 	sticky := x.route.stickyToken(r)
@@ -82,7 +51,7 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 			return nil, failure
 		}
 		if errors.Is(err, errNoTask) {
-			return nil, caddyhttp.HandlerError{StatusCode: http.StatusServiceUnavailable, Err: err}
+			return nil, statusError{http.StatusServiceUnavailable, err}
 		}
 		if err != nil {
 			return nil, err
@@ -100,7 +69,7 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 			if x.route.cookie != "" && e.task.token != sticky {
 				response.Header.Add("Set-Cookie", x.route.stickyCookie(e.task, x.request.TLS))
 			}
-			return x.receive(response), nil
+			return response, nil
 		}
 		if failure := x.body.failure(r.Context()); failure != nil {
 			return nil, failure
@@ -112,12 +81,12 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 		x.attempt = attempt{}
 		x.failed = append(x.failed, e.task)
 		failure = err
-		if _, unreachable := errors.AsType[reverseproxy.DialError](err); !unreachable {
+		if _, unreachable := errors.AsType[dialError](err); !unreachable {
 			if broken++; broken >= maxBroken || !isBrokenConnection(err) || !isIdempotent(r.Method) {
 				return nil, err
 			}
 		}
-		if len(x.failed) >= maxUnreachable || x.body != nil && x.body.read.Load() > 0 {
+		if len(x.failed) >= maxUnreachable || x.body != nil && !x.body.unused() {
 			return nil, err
 		}
 		x.request.Retries++
@@ -235,7 +204,7 @@ func (x *exchange) send(r *http.Request, e *endpoint) (*http.Response, error) {
 	if err == nil {
 		_ = response.Body.Close()
 	}
-	return nil, caddyhttp.HandlerError{StatusCode: http.StatusGatewayTimeout, Err: errNoAnswer}
+	return nil, statusError{http.StatusGatewayTimeout, errNoAnswer}
 }
 
 // protocolFor returns the protocol in which a task receives the request.
@@ -257,8 +226,7 @@ func isGRPC(contentType string) bool {
 	return ok && (rest == "" || rest[0] == '+' || rest[0] == ';')
 }
 
-// prepare converts the client's request to the request that the task receives. Caddy's handler has
-// already set X-Forwarded-Host.
+// prepare applies the route to the request for a task, and adds the headers that describe the client.
 func (x *exchange) prepare(r *http.Request) {
 	r.URL.Scheme = "http"
 	if x.route.protocol == warrenv1.TaskProtocol_TASK_PROTOCOL_HTTPS {
@@ -287,8 +255,3 @@ func (x *exchange) prepare(r *http.Request) {
 		r.Host = x.route.requestHost
 	}
 }
-
-var (
-	_ reverseproxy.Selector = anyTask{}
-	_ http.RoundTripper     = balancer{}
-)

@@ -33,9 +33,6 @@ func BenchmarkRequest(b *testing.B) {
 	defer server.Close()
 
 	proxy := New(Options{Observe: func(*Request) {}})
-	if err := proxy.Provision(caddyContext(b, "discard")); err != nil {
-		b.Fatal(err)
-	}
 	defer proxy.Close()
 	proxy.Apply(manyRoutes(10_000))
 	proxy.Apply(&warrenv1.IngressUpdate{Services: []*warrenv1.WebService{{

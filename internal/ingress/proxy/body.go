@@ -5,13 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/caddyserver/caddy/v2/modules/caddyhttp"
 	"golang.org/x/net/http/httpguts"
 )
 
@@ -33,6 +34,7 @@ type requestBody struct {
 	read    atomic.Int64
 	timer   atomic.Pointer[answerTimer]
 	end     atomic.Pointer[error] // the first error, or io.EOF; nil while more data can follow
+	atEOF   func()                // if set, Read calls it before it returns io.EOF
 
 	reading sync.Mutex // held while Read waits for the client
 	mu      sync.Mutex
@@ -55,6 +57,15 @@ func newRequestBody(w http.ResponseWriter, r *http.Request) *requestBody {
 		_ = b.server.EnableFullDuplex()
 	}
 	return b
+}
+
+// isStreamRequest reports whether the client may send data at any time while it receives the response,
+// as with WebSockets, gRPC and Connect. Over HTTP/2, this is possible for each request whose body has
+// no length.
+func isStreamRequest(r *http.Request) bool {
+	contentType := r.Header.Get("Content-Type")
+	return IsUpgrade(r) || r.ProtoMajor == 2 && r.ContentLength < 0 ||
+		strings.HasPrefix(contentType, "application/grpc") || strings.HasPrefix(contentType, "application/connect+")
 }
 
 // setDeadline limits the time that Read waits for the client.
@@ -109,19 +120,46 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	if b.limit > 0 && before+int64(n) > b.limit {
 		n, err = int(max(0, b.limit-before)), &http.MaxBytesError{Limit: b.limit}
 	}
+	if b.atEOF != nil && errors.Is(err, io.EOF) {
+		b.atEOF()
+	}
 	if err != nil {
 		b.end.CompareAndSwap(nil, &err)
 	}
 	return n, err
 }
 
-// Close implements io.Closer. The transport calls it when it needs no more data.
-func (b *requestBody) Close() error {
-	b.end.CompareAndSwap(nil, &errNotNeeded)
-	if b.version == 1 {
-		return nil // release receives the rest
+// trailers returns a copy of the trailers of r. They get their values at the end of the body.
+func (b *requestBody) trailers(r *http.Request) http.Header {
+	trailers := r.Trailer.Clone()
+	b.atEOF = func() { maps.Copy(trailers, r.Trailer) }
+	return trailers
+}
+
+// unused reports whether another task can still receive the whole body.
+func (b *requestBody) unused() bool {
+	if !b.reading.TryLock() {
+		return false // a transport waits for the first data, and will take it
 	}
-	return b.ReadCloser.Close()
+	defer b.reading.Unlock()
+	return b.read.Load() == 0 && (b.end.Load() == nil || b.complete())
+}
+
+// Close implements io.Closer. The transport calls it when it needs no more data, also if it cannot
+// connect to the task. So an unused body stays open for the next task.
+func (b *requestBody) Close() error {
+	if !b.unused() {
+		b.stop()
+	}
+	return nil
+}
+
+// stop makes further reads fail. Over HTTP/2 and HTTP/3, it also interrupts a read that waits.
+func (b *requestBody) stop() {
+	b.end.CompareAndSwap(nil, &errNotNeeded)
+	if b.version != 1 { // over HTTP/1, release receives the rest
+		_ = b.ReadCloser.Close()
+	}
 }
 
 // complete reports whether the client has sent the whole body.
@@ -144,13 +182,13 @@ func (b *requestBody) failure(ctx context.Context) error {
 		return nil
 	}
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](*end); tooLarge {
-		return caddyhttp.HandlerError{StatusCode: http.StatusRequestEntityTooLarge, Err: *end}
+		return statusError{http.StatusRequestEntityTooLarge, *end}
 	}
 	if errors.Is(*end, os.ErrDeadlineExceeded) {
-		return caddyhttp.HandlerError{StatusCode: http.StatusRequestTimeout, Err: errPaused}
+		return statusError{http.StatusRequestTimeout, errPaused}
 	}
 	if b.version == 1 && ctx.Err() == nil { // the connection is open, but its data is not valid
-		return caddyhttp.HandlerError{StatusCode: http.StatusBadRequest, Err: *end}
+		return statusError{http.StatusBadRequest, *end}
 	}
 	return context.Canceled
 }

@@ -1,117 +1,165 @@
 package proxy
 
 import (
-	"encoding/json"
 	"io"
-	"maps"
 	"net/http"
+	"slices"
+	"strconv"
 	"strings"
-	"time"
+	"sync"
 
-	"github.com/caddyserver/caddy/v2"
-	"github.com/caddyserver/caddy/v2/modules/caddyhttp"
-	"github.com/caddyserver/caddy/v2/modules/caddyhttp/encode"
-	_ "github.com/caddyserver/caddy/v2/modules/caddyhttp/encode/gzip" // an encoding of encode
-	_ "github.com/caddyserver/caddy/v2/modules/caddyhttp/encode/zstd" // an encoding of encode
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/zstd"
+	"golang.org/x/net/http/httpguts"
 )
 
-// compressed contains the types of responses that are compressed for clients. text/event-stream is
-// missing: compression would delay events.
-var compressed = []string{
-	"text/html*", "text/css*", "text/plain*", "text/xml*", "text/javascript*", "text/csv*", "text/markdown*", "text/calendar*", "text/vcard*",
-	"application/json*", "application/ld+json*", "application/geo+json*", "application/problem+json*", "application/manifest+json*",
-	"application/javascript*", "application/x-javascript*", "application/xml*", "application/xhtml+xml*", "application/atom+xml*",
-	"application/rss+xml*", "application/wasm*", "image/svg+xml*", "font/ttf*", "font/otf*", "application/vnd.ms-fontobject*",
+// compressible contains the beginnings of the content types that are compressed for clients.
+// text/event-stream is missing: compression would delay events.
+var compressible = []string{
+	"text/html", "text/css", "text/plain", "text/xml", "text/javascript", "text/csv", "text/markdown",
+	"text/calendar", "text/vcard", "application/json", "application/ld+json", "application/geo+json",
+	"application/problem+json", "application/manifest+json", "application/javascript",
+	"application/x-javascript", "application/xml", "application/xhtml+xml", "application/atom+xml",
+	"application/rss+xml", "application/wasm", "image/svg+xml", "font/ttf", "font/otf",
+	"application/vnd.ms-fontobject",
 }
 
-func newEncoder(ctx caddy.Context) (*encode.Encode, error) {
-	e := &encode.Encode{
-		EncodingsRaw: caddy.ModuleMap{"zstd": json.RawMessage(`{}`), "gzip": json.RawMessage(`{}`)}, Prefer: []string{"zstd", "gzip"},
-		Matcher: &caddyhttp.ResponseMatcher{Headers: http.Header{"Content-Type": compressed}},
+// smallResponse is the size in bytes up to which responses stay uncompressed.
+const smallResponse = 512
+
+// encoder is a compressor that can be used for one response after another.
+type encoder interface {
+	io.WriteCloser
+	Flush() error
+	Reset(io.Writer)
+}
+
+// encoding is a value of Content-Encoding, with its unused encoders.
+type encoding struct {
+	name     string
+	encoders sync.Pool
+}
+
+// encodings are in the order of preference. The constructors fail only for invalid options.
+var encodings = []*encoding{
+	{name: "zstd", encoders: sync.Pool{New: func() any {
+		// The window decides how much memory the proxy and the client need for each response.
+		e, _ := zstd.NewWriter(nil, zstd.WithWindowSize(128<<10), zstd.WithEncoderConcurrency(1), zstd.WithZeroFrames(true))
+		return e
+	}}},
+	{name: "gzip", encoders: sync.Pool{New: func() any {
+		e, _ := gzip.NewWriterLevel(nil, 5)
+		return e
+	}}},
+}
+
+// compression is the state of the compression of one response.
+type compression struct {
+	allowed  bool      // nothing that is known so far prevents compression
+	accepted *encoding // by the client; nil: none
+	active   bool      // the header says that the body is compressed
+	encoder  encoder   // nil before the first data
+}
+
+// negotiate allows compression, and chooses the encoding for a request. It restores the task's ETags in
+// If-None-Match: see start.
+func (c *compression) negotiate(request http.Header) {
+	c.allowed, c.accepted = true, acceptedEncoding(request["Accept-Encoding"])
+	if etags := request["If-None-Match"]; etags != nil && c.accepted != nil {
+		request["If-None-Match"] = []string{strings.ReplaceAll(strings.Join(etags, ", "), "-"+c.accepted.name+`"`, `"`)}
 	}
-	return e, e.Provision(ctx)
 }
 
-// taskETags restores the ETags of a task in a header. Caddy's encoder changes "7" to "7-gzip" if it
-// compresses the response, and restores ETags only in If-None-Match. "7--gzip" is from a program with Jetty,
-// which has compressed the response itself and expects its own ETag.
+// taskETags restores the task's ETags in If-Match. "7--gzip" is from a program with Jetty, which has
+// compressed the response itself and expects its own ETag.
 var taskETags = strings.NewReplacer(`--gzip"`, `--gzip"`, `--zstd"`, `--zstd"`, `-zstd"`, `"`, `-gzip"`, `"`)
 
-// silence is how long the header of a response waits for the first data, if the encoder could compress
-// the response. Caddy's encoder holds the header back until then, because the size of the data decides.
-// After a longer silence, the client receives the header at once, and the response stays uncompressed:
-// it is a stream of messages rather than a page.
-const silence = 100 * time.Millisecond
-
-// download is the size of a response from which the client receives the header before the first data.
-// For smaller responses, this would only cost time.
-const download = 1 << 20
-
-// receive decides whether the response goes through the encoder. It returns the response to send.
-func (x *exchange) receive(r *http.Response) *http.Response {
-	if x.encoder == nil || !x.proxy.encoder.Matcher.Match(r.StatusCode, r.Header) {
-		if r.ContentLength >= download {
-			r.ContentLength = -1 // then the header, which still has the length, is sent at once
+// acceptedEncoding returns the encoding with the highest weight in the header Accept-Encoding (RFC 9110,
+// section 12.5.3), or nil. The client must name the encoding: * does not count.
+func acceptedEncoding(header []string) *encoding {
+	best, bestWeight := -1, 0.0
+	for _, line := range header {
+		for item := range strings.SplitSeq(line, ",") {
+			name, parameters, _ := strings.Cut(item, ";")
+			at := slices.IndexFunc(encodings, func(e *encoding) bool { return strings.EqualFold(e.name, strings.TrimSpace(name)) })
+			if at < 0 {
+				continue
+			}
+			if weight := weightOf(parameters); weight > bestWeight || weight == bestWeight && at < best {
+				best, bestWeight = at, weight
+			}
 		}
-		return r
 	}
-	if r.ContentLength >= 0 || r.Body == http.NoBody {
-		x.encode = true
-		return r
+	if best < 0 {
+		return nil
 	}
-	copied := *r
-	copied.Trailer = maps.Clone(r.Trailer)
-	body := &startedBody{ReadCloser: r.Body, from: r, to: &copied, started: make(chan struct{})}
-	copied.Body = body
-	if hasData(r.Body) {
-		body.readStart()
-		x.encode = true
-		return &copied
-	}
-	go body.readStart()
-	timer := time.NewTimer(silence)
-	defer timer.Stop()
-	select {
-	case <-body.started:
-		x.encode = true
-	case <-timer.C:
-	}
-	return &copied
+	return encodings[best]
 }
 
-// startedBody is the body of a response whose start another goroutine reads. `from` is the response of
-// the transport, which sets its trailers while it reads the body. `to` is the copy for the handler.
-type startedBody struct {
-	io.ReadCloser
-	from, to *http.Response
-	started  chan struct{} // closed when start and err are set
-	start    []byte
-	err      error
-}
-
-func (b *startedBody) readStart() {
-	defer close(b.started)
-	buffer := make([]byte, 4<<10)
-	n, err := b.ReadCloser.Read(buffer)
-	b.start, b.err = buffer[:n], err
-}
-
-// Read implements io.Reader.
-func (b *startedBody) Read(p []byte) (n int, err error) {
-	<-b.started
-	switch {
-	case len(b.start) > 0:
-		n = copy(p, b.start)
-		if b.start = b.start[n:]; len(b.start) == 0 {
-			err = b.err
+// weightOf returns the value of a parameter such as "q=0.5", or 1 if it is missing or invalid.
+func weightOf(parameters string) float64 {
+	first, _, _ := strings.Cut(parameters, ";")
+	if value, ok := strings.CutPrefix(strings.ToLower(strings.TrimSpace(first)), "q="); ok {
+		if weight, err := strconv.ParseFloat(value, 64); err == nil && weight >= 0 && weight <= 1 {
+			return weight
 		}
-	case b.err != nil:
-		err = b.err
-	default:
-		n, err = b.ReadCloser.Read(p)
 	}
-	if err != nil {
-		b.to.Trailer = b.from.Trailer
+	return 1
+}
+
+// isCompressible reports whether a response has a content type that is compressed.
+func isCompressible(response http.Header) bool {
+	contentType := response.Get("Content-Type")
+	return slices.ContainsFunc(compressible, func(start string) bool { return strings.HasPrefix(contentType, start) })
+}
+
+// start decides whether a response is compressed, and changes its header accordingly. `size` is the length
+// of the body, or else of its first part.
+func (c *compression) start(status int, h http.Header, size int64) {
+	if !c.allowed {
+		return
 	}
-	return n, err
+	varies := (size > smallResponse || isIncremental(h)) && status != http.StatusPartialContent && isCompressible(h) &&
+		h.Get("Content-Encoding") == "" && !httpguts.HeaderValuesContainsToken(h["Cache-Control"], "no-transform")
+	// Caches need this header also in uncompressed responses, and in the status 304 (RFC 9110, section 15.4.5).
+	if (varies || status == http.StatusNotModified) && !httpguts.HeaderValuesContainsToken(h["Vary"], "Accept-Encoding") {
+		h["Vary"] = append(h["Vary"], "Accept-Encoding")
+	}
+	if !varies || c.accepted == nil {
+		return
+	}
+	c.active = true
+	h["Content-Encoding"] = []string{c.accepted.name}
+	delete(h, "Content-Length")
+	delete(h, "Accept-Ranges") // the task's ranges refer to the uncompressed body
+	// A strong ETag stands for exact bytes (RFC 9110, section 8.8.3.3), so "7" becomes "7-gzip".
+	if etag := h.Get("Etag"); etag != "" && !strings.HasPrefix(etag, "W/") {
+		h.Set("Etag", strings.TrimSuffix(etag, `"`)+"-"+c.accepted.name+`"`)
+	}
+}
+
+// write compresses a part of the body. A response without a body never takes an encoder.
+func (c *compression) write(client io.Writer, data []byte) (int, error) {
+	if c.encoder == nil {
+		c.encoder = c.accepted.encoders.Get().(encoder)
+		c.encoder.Reset(client)
+	}
+	return c.encoder.Write(data)
+}
+
+// finish sends the end of a compressed body.
+func (c *compression) finish() {
+	if c.encoder != nil {
+		_ = c.encoder.Close() // fails only if the client has gone
+		c.release()
+	}
+}
+
+// release keeps the encoder for other responses.
+func (c *compression) release() {
+	if c.encoder != nil {
+		c.encoder.Reset(nil)
+		c.accepted.encoders.Put(c.encoder)
+		c.encoder = nil
+	}
 }

@@ -179,3 +179,14 @@ func TestCompressedPageIsSentInParts(t *testing.T) {
 		}
 	}
 }
+
+func FuzzAcceptedEncoding(f *testing.F) {
+	for _, seed := range []string{"gzip, zstd", "gzip;q=0", "ZSTD ; q=NaN;,", "*;q=1e999"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, header string) {
+		if e := acceptedEncoding([]string{header}); e != nil && !strings.Contains(strings.ToUpper(header), strings.ToUpper(e.name)) {
+			t.Errorf("%q does not name %s", header, e.name)
+		}
+	})
+}

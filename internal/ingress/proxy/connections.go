@@ -70,7 +70,9 @@ func (c *connection) Write(p []byte) (int, error) {
 
 // ReadFrom replaces the method of the TCP connection, which does not call Write.
 func (c *connection) ReadFrom(r io.Reader) (int64, error) {
-	return io.Copy(struct{ io.Writer }{c}, r)
+	buffer := buffers.Get().(*[32 << 10]byte)
+	defer buffers.Put(buffer)
+	return io.CopyBuffer(struct{ io.Writer }{c}, r, buffer[:])
 }
 
 // closeLost closes the connections whose data nobody acknowledges.

@@ -1,11 +1,10 @@
 // Package proxy sends web requests to the tasks of services.
 //
-// Most requests have no body, and relay.go copies their headers and responses. One
-// reverseproxy.Handler of Caddy carries all others, with their bodies, trailers and upgraded
-// connections. In both cases, the balancer of this package chooses a task for each attempt. So a
-// change of routes or tasks replaces only data, and never a handler of Caddy, whose end would close
-// the WebSockets that it carries.
+// One handler serves all requests. Read proxy.go first: its steps check a request against its route.
+// A step that does not let the request pass answers it with a page of answer.go. relay.go forwards all
+// other requests and their responses, with upgrade.go for WebSockets and compress.go for compression.
+// balancer.go chooses the task for each attempt.
 //
-// Read proxy.go first: ServeHTTP checks a request against its route. Then see balancer.go, which
-// sends it to a task, and update.go, which applies the updates of the agent.
+// update.go applies the updates of the agent. A change of routes or tasks replaces only data, so it
+// closes no connection of a client.
 package proxy

@@ -2,34 +2,34 @@ package proxy
 
 import (
 	"encoding/hex"
-	"io"
 	"math/rand/v2"
 	"net/http"
-	"strconv"
-	"strings"
+	"sync"
 	"time"
 )
 
-// exchange is one request with its response. It is the http.ResponseWriter for Caddy's handler.
+// exchange is one request with its response.
 type exchange struct {
-	http.ResponseWriter
-	encoder     http.ResponseWriter // compresses the response; nil if the request is a stream
-	encode      bool                // the response goes through the encoder
+	writer      http.ResponseWriter // only the methods of the exchange write the response
 	proxy       *Proxy
+	hosts       *hostTable // the routes when the request arrived
 	request     *Request
 	client      sender
 	route       *route // nil if there is none
 	preflight   bool   // see isPreflight
 	body        *requestBody
-	response    *http.Response // of a task, if only Caddy's handler can send it; see relay
 	attempt     attempt
 	failed      []*task // tasks that did not answer this request
+	compression compression
 	wroteHeader bool
+
+	informing sync.Mutex // held while an informational response is sent
+	informed  bool       // no more informational responses may be sent
 }
 
 // newExchange returns the exchange for a request that has just arrived.
 func newExchange(p *Proxy, w http.ResponseWriter, r *http.Request) *exchange {
-	x := &exchange{ResponseWriter: w, proxy: p, client: p.senderOf(r), body: newRequestBody(w, r)}
+	x := &exchange{writer: w, proxy: p, hosts: p.hosts.Load(), client: p.senderOf(r), body: newRequestBody(w, r)}
 	x.request = &Request{
 		ID: requestID(r.Header), Client: x.client.name, Method: r.Method, RequestHost: hostName(r.Host), URI: r.RequestURI,
 		Protocol: r.Proto, Referrer: r.Referer(), UserAgent: r.UserAgent(), Start: time.Now(),
@@ -68,109 +68,47 @@ func (x *exchange) describeRoute() {
 	x.request.Host, x.request.Path = x.route.host, x.route.specPath
 }
 
-// Unwrap returns the writer of Caddy's server. http.ResponseController uses it to flush and to
-// hijack.
-func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
+// header returns the header of the response.
+func (x *exchange) header() http.Header { return x.writer.Header() }
 
-// WriteHeader sets the headers of the route and sends the header of the response.
-func (x *exchange) WriteHeader(status int) {
-	if status < 200 && status != http.StatusSwitchingProtocols {
-		// Informational: another status follows. Clients with HTTP/1.0, such as nginx as a load balancer,
-		// would take this one for the answer (RFC 9110, section 15.2).
-		if x.request.Protocol != "HTTP/1.0" {
-			x.ResponseWriter.WriteHeader(status)
-		}
-		return
-	}
-	if x.wroteHeader {
-		return
-	}
+// writeHeader completes the header of the final response, and writes it. `size` decides whether the
+// response is compressed: it is the length of the body, or else of its first part.
+func (x *exchange) writeHeader(status int, size int64) {
+	h := x.header()
 	x.wroteHeader = true
 	x.request.Status = status
 	if x.route != nil {
-		setHeaders(x.Header(), x.route.responseHeaders)
+		setHeaders(h, x.route.responseHeaders)
 	}
-	x.request.Stream = isStream(x.request.Method, status, x.Header())
-	if status != http.StatusSwitchingProtocols && !x.body.complete() && x.body.version == 1 {
+	upgraded := status == http.StatusSwitchingProtocols || x.request.Method == http.MethodConnect && status == http.StatusOK
+	x.request.Stream = upgraded || isEventStream(h)
+	if !upgraded && !x.body.complete() && x.body.version == 1 {
 		// Go's server would read the rest of this body as the next request.
-		x.Header().Set("Connection", "close")
+		h.Set("Connection", "close")
 	}
-	if x.encode {
-		x.ResponseWriter = x.encoder
-	}
-	x.ResponseWriter.WriteHeader(status)
+	x.compression.start(status, h, size)
+	x.writer.WriteHeader(status)
 }
 
-// isStream reports whether a response upgrades the connection, or is a stream of events. `method`
-// is the one of the request: CONNECT opens a WebSocket over HTTP/2 or HTTP/3.
-func isStream(method string, status int, response http.Header) bool {
-	if status == http.StatusSwitchingProtocols || method == http.MethodConnect && status == http.StatusOK {
-		return true
+// Write writes a part of the response's body, after writeHeader.
+func (x *exchange) Write(data []byte) (n int, err error) {
+	if x.compression.active {
+		n, err = x.compression.write(x.writer, data)
+	} else {
+		n, err = x.writer.Write(data)
 	}
-	const events = "text/event-stream"
-	contentType := response.Get("Content-Type")
-	return len(contentType) >= len(events) && strings.EqualFold(contentType[:len(events)], events)
-}
-
-// Write sends a part of the response's body.
-func (x *exchange) Write(data []byte) (int, error) {
-	if !x.wroteHeader {
-		x.WriteHeader(http.StatusOK)
-	}
-	n, err := x.ResponseWriter.Write(data)
 	x.request.SentBytes += int64(n)
 	return n, err
 }
 
-// failWith answers a request that Caddy's handler could not complete.
-func (x *exchange) failWith(err error) {
-	status, cause := statusOf(err)
-	if cause != nil && (status >= 500 || status == http.StatusRequestTimeout) {
-		x.request.Problem = cause.Error()
+// flush sends the client everything that was written.
+func (x *exchange) flush() error {
+	if e := x.compression.encoder; e != nil {
+		if err := e.Flush(); err != nil {
+			return err
+		}
 	}
-	x.fail(status)
-}
-
-// pages has the texts for users. They name nothing of the cluster.
-var pages = map[int]string{
-	http.StatusFound:                 "The address of this page ends with a slash.",
-	http.StatusPermanentRedirect:     "This page has moved to HTTPS.",
-	http.StatusUnauthorized:          "This page needs a user name and a password.",
-	http.StatusForbidden:             "This page cannot be used from your address.",
-	http.StatusNotFound:              "There is no page at this address.",
-	http.StatusMethodNotAllowed:      "This method is not supported.",
-	http.StatusRequestTimeout:        "The request did not arrive completely in time. Try again.",
-	http.StatusRequestEntityTooLarge: "The request is too large.",
-	http.StatusBadGateway:            "The service did not answer correctly. Try again later.",
-	http.StatusServiceUnavailable:    "The service is not available at the moment. Try again later.",
-	http.StatusGatewayTimeout:        "The service did not answer in time. Try again later.",
-}
-
-// fail answers with a status and a short text, unless a response has begun already.
-func (x *exchange) fail(status int) {
-	if x.wroteHeader {
-		return
-	}
-	text := pages[status]
-	if text == "" {
-		text = http.StatusText(status)
-	}
-	text = strconv.Itoa(status) + " " + text + "\n"
-	x.encode = false // the text is short
-	h := x.Header()
-	h.Set("Content-Type", "text/plain; charset=utf-8")
-	h.Set("Content-Length", strconv.Itoa(len(text)))
-	h.Set("X-Content-Type-Options", "nosniff")
-	if status != http.StatusPermanentRedirect {
-		h.Set("Cache-Control", "no-store")
-	}
-	if status == http.StatusServiceUnavailable {
-		h.Set("Retry-After", "5")
-	}
-	x.WriteHeader(status)
-	if x.request.Method != http.MethodHead {
-		_, _ = io.WriteString(x, text) // fails if the client has gone, and then nobody reads it
-	}
+	return http.NewResponseController(x.writer).Flush()
 }
 
 // problemIncomplete is the problem of a response that did not reach the client completely.
@@ -179,6 +117,7 @@ const problemIncomplete = "the response ended early"
 // end releases the task and reports the request.
 func (x *exchange) end(r *http.Request) {
 	x.attempt.end()
+	x.compression.release()
 	if x.body != nil {
 		x.body.release()
 	}

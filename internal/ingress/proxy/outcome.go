@@ -6,8 +6,6 @@ import (
 	"net/http"
 	"syscall"
 	"time"
-
-	"github.com/caddyserver/caddy/v2/modules/caddyhttp/reverseproxy"
 )
 
 // sendAndCount is like send, and counts the outcome for the task's revision. An attempt counts even
@@ -33,6 +31,6 @@ func (x *exchange) sendAndCount(r *http.Request, e *endpoint) (*http.Response, e
 
 // isNetworkFailure reports whether a request has not reached the task, or the task's node is gone.
 func isNetworkFailure(err error) bool {
-	_, unreachable := errors.AsType[reverseproxy.DialError](err)
+	_, unreachable := errors.AsType[dialError](err)
 	return unreachable || errors.Is(err, syscall.ETIMEDOUT) || errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, net.ErrClosed)
 }

@@ -2,8 +2,6 @@ package proxy
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"net/netip"
@@ -12,10 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/caddyserver/caddy/v2"
-	"github.com/caddyserver/caddy/v2/modules/caddyhttp"
-	"github.com/caddyserver/caddy/v2/modules/caddyhttp/encode"
-	"github.com/caddyserver/caddy/v2/modules/caddyhttp/reverseproxy"
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/cuemby/warren/internal/ingress/counts"
@@ -37,8 +31,6 @@ type Options struct {
 // Proxy sends requests to tasks. It is safe for concurrent use.
 type Proxy struct {
 	options Options
-	handler reverseproxy.Handler
-	encoder *encode.Encode
 	hosts   atomic.Pointer[hostTable]
 	trusted atomic.Pointer[[]netip.Prefix] // the proxies that may name the client; nil: none
 	waiting atomic.Int64                   // requests that wait for a task
@@ -63,33 +55,22 @@ func New(o Options) *Proxy {
 	return p
 }
 
-// Provision prepares the proxy for requests. It must be called once, before the first request.
-//
-// Caddy's handler describes each request for its log, even if the log does not contain such
-// entries. This costs several microseconds. To avoid it, exclude the module of ctx from the logs in
-// Caddy's configuration.
-func (p *Proxy) Provision(ctx caddy.Context) error {
-	p.handler.Transport = balancer{p}
-	p.handler.LoadBalancing = &reverseproxy.LoadBalancing{SelectionPolicy: newAnyTask()}
-	if err := p.handler.Provision(ctx); err != nil {
-		return fmt.Errorf("prepare Caddy's reverse proxy: %w", err)
-	}
-	var err error
-	if p.encoder, err = newEncoder(ctx); err != nil {
-		return fmt.Errorf("prepare Caddy's encoder: %w", err)
-	}
-	return nil
-}
-
 // Close ends all connections to tasks, including upgraded connections such as WebSockets.
 func (p *Proxy) Close() {
 	p.close()
-	if p.handler.Transport != nil {
-		if err := p.handler.Cleanup(); err != nil {
-			p.options.Logger.Debug("could not close all upgraded connections", "error", err)
-		}
-	}
 	p.Apply(&warrenv1.IngressUpdate{Full: true}) // closes the idle connections
+}
+
+// steps are the checks that each request passes before it reaches a task, in their order. A step may
+// change the request. If it returns false, it has answered the request.
+var steps = []func(*exchange, *http.Request) bool{
+	(*exchange).checkSyntax,
+	(*exchange).findRoute,
+	(*exchange).requireHTTPS,
+	(*exchange).authorize,
+	(*exchange).requireSlash,
+	(*exchange).refuseTunnel,
+	(*exchange).limitBody,
 }
 
 // ServeHTTP implements http.Handler.
@@ -99,138 +80,106 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		// length -1 (parseHeaders). Browsers never send a body with these methods.
 		r.Body, r.ContentLength = http.NoBody, 0
 	}
+	removeAmbiguousHeaders(r.Header)
 	x := newExchange(p, w, r)
 	defer x.end(r)
-
-	if r.URL.Opaque != "" { // such as "x:http://shop.test/admin", in which each program reads another path
-		x.fail(http.StatusBadRequest)
-		return
+	for _, step := range steps {
+		if !step(x, r) {
+			return
+		}
 	}
+	x.request.Problem = problemIncomplete // remains if relay panics
+	err := x.relay(r)
+	x.request.Problem = ""
+	if err != nil {
+		x.failWith(err)
+	}
+}
+
+// maxMethod is the length of the longest method that tasks receive.
+const maxMethod = 32
+
+// checkSyntax refuses invalid requests that Go's servers accept.
+func (x *exchange) checkSyntax(r *http.Request) bool {
+	host := urlHost(r.Host)
+	switch {
+	case len(r.Method) > maxMethod:
+		x.fail(http.StatusMethodNotAllowed)
+	case r.Host == "" && r.ProtoMajor == 1 && r.ProtoMinor == 1, // RFC 9112, section 3.2
+		!httpguts.ValidHostHeader(r.Host), // Go checks it only for HTTP/1
+		host != "" && strings.Trim(host, ".") == "",
+		r.URL.Opaque != "": // such as "x:http://shop.test/admin", in which each program reads another path
+		x.fail(http.StatusBadRequest)
+	default:
+		return true
+	}
+	return false
+}
+
+func (x *exchange) findRoute(r *http.Request) bool {
 	cleanPath(r.URL)
-	hosts := p.hosts.Load()
-	x.route = hosts.find(r.Host, r.URL.Path)
+	x.route = x.hosts.find(r.Host, r.URL.Path)
 	if x.route == nil || x.route.plainOnly && r.TLS != nil {
 		x.fail(http.StatusNotFound)
-		return
+		return false
 	}
 	x.describeRoute()
-	if !x.client.https && x.route.redirect {
-		redirectToHTTPS(x, r)
-		return
+	return true
+}
+
+// requireHTTPS redirects plain requests to the same URL with HTTPS on its standard port, if the route
+// says so.
+func (x *exchange) requireHTTPS(r *http.Request) bool {
+	if x.client.https || !x.route.redirect {
+		return true
 	}
+	if strings.EqualFold(r.Header.Get("X-Forwarded-Proto"), "https") {
+		// The header is not from a trusted proxy. If a load balancer has sent it, the client receives
+		// this redirect again and again.
+		x.request.Problem = "the client of " + x.client.name + " already uses HTTPS: " +
+			"if this is the address of a load balancer, add it with `warrenctl cluster update --trusted-proxies`"
+	}
+	x.header().Set("Location", "https://"+urlHost(r.Host)+r.URL.RequestURI())
+	x.fail(http.StatusPermanentRedirect)
+	return false
+}
+
+// authorize checks that the client may use the route, and each other route to which a task could
+// assign the path.
+func (x *exchange) authorize(r *http.Request) bool {
 	if !x.admit(x.route, r) {
-		return
+		return false
 	}
-	if hosts.hasSeveral(r.Host) {
+	if x.hosts.hasSeveral(r.Host) {
 		trimSlashes(r.URL)
-		for _, other := range hosts.otherReadings(r.Host, r.URL, x.route) {
+		for _, other := range x.hosts.otherReadings(r.Host, r.URL, x.route) {
 			if !x.admit(other, r) {
-				return
+				return false
 			}
 		}
 	}
 	if x.preflight {
 		limitPreflight(r.Header)
 	}
-	if x.route.stripPath && r.URL.Path == x.route.path && wantsPage(r) {
-		redirectToSlash(x, r)
-		return
+	return true
+}
+
+// refuseTunnel prevents that clients use this server as a forward proxy.
+func (x *exchange) refuseTunnel(r *http.Request) bool {
+	if r.Method == http.MethodConnect && (!isWebSocketConnect(r) || x.body == nil) {
+		x.fail(http.StatusMethodNotAllowed)
+		return false
 	}
-	if r.Method == http.MethodConnect && !isWebSocketConnect(r) {
-		x.fail(http.StatusMethodNotAllowed) // clients cannot use this server as a forward proxy
-		return
-	}
-	if !IsUpgrade(r) {
-		delete(r.Header, "Upgrade")
-	}
+	return true
+}
+
+func (x *exchange) limitBody(r *http.Request) bool {
 	if limit := x.route.maxBody; limit > 0 && r.ContentLength > limit {
 		x.fail(http.StatusRequestEntityTooLarge)
-		return
+		return false
 	}
-	if x.body != nil {
-		if r.Method != http.MethodConnect { // the data of a WebSocket has no end
-			x.body.limit = x.route.maxBody
-		}
-		r.Body = x.body
+	if x.body != nil && r.Method != http.MethodConnect { // the data of a WebSocket has no end
+		x.body.limit = x.route.maxBody
 	}
-	// Caddy's handler ends an incomplete response with a panic, so that the client notices it.
-	x.request.Problem = problemIncomplete
-	err := p.forward(w, r, x)
-	x.request.Problem = ""
-	if err != nil {
-		x.failWith(err)
-	} else if !x.wroteHeader {
-		x.request.Problem = "the task switched to another protocol, which the client had not requested"
-		x.fail(http.StatusBadGateway)
-	}
-}
-
-// forward sends the request to a task, and the response to the client.
-func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, x *exchange) error {
-	if isStreamRequest(r) {
-		return p.serveWithCaddy(x, r)
-	}
-	return p.encoder.ServeHTTP(w, r, caddyhttp.HandlerFunc(func(encoder http.ResponseWriter, r *http.Request) error {
-		x.encoder = encoder
-		if isPlainRequest(r) && x.route.protocolFor(r) == http1 {
-			return x.relay(r)
-		}
-		return p.serveWithCaddy(x, r)
-	}))
-}
-
-// serveWithCaddy lets Caddy's handler send the request to a task, and the response to the client.
-func (p *Proxy) serveWithCaddy(x *exchange, r *http.Request) error {
-	r = caddyhttp.PrepareRequest(r, caddy.NewReplacer(), x, &caddyServer)
-	caddyhttp.SetVar(r.Context(), exchangeKey, x)
-	return p.handler.ServeHTTP(x, r, nil)
-}
-
-// caddyServer has the settings that Caddy's handler reads from its server. All are off.
-var caddyServer caddyhttp.Server
-
-// exchangeKey is the name under which the balancer finds the exchange of a request in Caddy's
-// variables.
-const exchangeKey = "warren.exchange"
-
-// IsUpgrade reports whether r asks for a connection with another protocol, such as a WebSocket. An
-// upgrade to HTTP/2 does not count: after it, the client could send the task requests that the rules
-// of the route do not allow.
-func IsUpgrade(r *http.Request) bool {
-	return r.Method == http.MethodConnect ||
-		r.Header.Get("Upgrade") != "" && !httpguts.HeaderValuesContainsToken(r.Header["Upgrade"], "h2c")
-}
-
-// isStreamRequest reports whether the client may send data at any time while it receives the response,
-// as with WebSockets, gRPC and Connect. Over HTTP/2, this is possible for each request whose body has
-// no length.
-func isStreamRequest(r *http.Request) bool {
-	contentType := r.Header.Get("Content-Type")
-	return IsUpgrade(r) || strings.HasPrefix(contentType, "application/grpc") || strings.HasPrefix(contentType, "application/connect+") ||
-		r.ProtoMajor == 2 && r.ContentLength < 0
-}
-
-// isWebSocketConnect reports whether r opens a WebSocket over HTTP/2 (RFC 8441) or HTTP/3 (RFC 9220).
-func isWebSocketConnect(r *http.Request) bool {
-	return r.ProtoMajor == 2 && r.Header.Get(":protocol") == "websocket" ||
-		r.ProtoMajor == 3 && r.Proto == "websocket"
-}
-
-// redirectToHTTPS answers with the same URL, but with HTTPS on its standard port.
-func redirectToHTTPS(x *exchange, r *http.Request) {
-	if strings.EqualFold(r.Header.Get("X-Forwarded-Proto"), "https") {
-		// The header is not from a trusted proxy. If a load balancer has sent it, the client receives
-		// this redirect again and again.
-		x.request.Problem = "the client of " + x.client.name + " already uses HTTPS: if this is the address of a load balancer, add it with `warrenctl cluster update --trusted-proxies`"
-	}
-	x.Header().Set("Location", "https://"+urlHost(r.Host)+r.URL.RequestURI())
-	x.fail(http.StatusPermanentRedirect)
-}
-
-// statusOf returns the status for an error of Caddy's handler, and the cause.
-func statusOf(err error) (int, error) {
-	if e, ok := errors.AsType[caddyhttp.HandlerError](err); ok {
-		return e.StatusCode, e.Err
-	}
-	return http.StatusBadGateway, err
+	return true
 }

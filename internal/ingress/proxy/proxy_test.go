@@ -14,27 +14,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/caddyserver/caddy/v2"
-
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
-
-// provisioning is locked while Caddy prepares its parts, which write global variables.
-var provisioning sync.Mutex
-
-// caddyContext returns the context of a Caddy without servers and files. Its log goes to `output`.
-func caddyContext(t testing.TB, output string) caddy.Context {
-	t.Helper()
-	provisioning.Lock()
-	defer provisioning.Unlock()
-	ctx, err := caddy.ProvisionContext(&caddy.Config{Logging: &caddy.Logging{Logs: map[string]*caddy.CustomLog{
-		"default": {BaseLog: caddy.BaseLog{WriterRaw: json.RawMessage(`{"output":"` + output + `"}`)}},
-	}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return ctx
-}
 
 // ingress is a proxy behind two real listeners.
 type ingress struct {
@@ -48,13 +29,6 @@ func newIngress(t testing.TB) *ingress {
 	t.Helper()
 	in := &ingress{observed: make(chan *Request, 100_000)}
 	in.Proxy = New(Options{Observe: func(r *Request) { in.observed <- r }, Logger: slog.New(slog.DiscardHandler)})
-	ctx := caddyContext(t, "discard")
-	provisioning.Lock()
-	err := in.Provision(ctx)
-	provisioning.Unlock()
-	if err != nil {
-		t.Fatal(err)
-	}
 	in.plain = httptest.NewServer(in.Proxy)
 	in.secure = httptest.NewUnstartedServer(in.Proxy)
 	in.secure.EnableHTTP2 = true

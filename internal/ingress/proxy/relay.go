@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,106 +11,139 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
+
+	"golang.org/x/net/http/httpguts"
 )
 
-// isPlainRequest reports whether relay can send a request.
-func isPlainRequest(r *http.Request) bool {
-	return r.ContentLength == 0 && isSafe(r.Method) && len(r.Trailer) == 0 && (r.TLS == nil || r.TLS.HandshakeComplete) &&
-		r.Header["Upgrade"] == nil && r.Header["Expect"] == nil && r.Header["Incremental"] == nil &&
-		(r.Header["Te"] == nil || slices.Equal(r.Header["Te"], acceptsTrailers))
-}
-
-// acceptsTrailers is the header TE that Firefox sends with each request over HTTP/2.
-var acceptsTrailers = []string{"trailers"}
-
-// isPlainResponse reports whether relay can send a response to the client.
-func isPlainResponse(r *http.Response) bool {
-	return len(r.Trailer) == 0 && r.Header["Incremental"] == nil && !isStream("", r.StatusCode, r.Header)
-}
-
-// relay does what Caddy's handler does, in a small part of its time, but only for the most common
-// requests and responses: requests without a body, and responses that are neither upgrades nor events
-// and announce no trailers. Caddy's handler sends all others.
+// relay sends a request to a task, and the task's response to the client. It returns an error only
+// before the response has begun. After that, it ends an incomplete response with a panic, so that the
+// client notices the failure.
 func (x *exchange) relay(r *http.Request) error {
-	response, err := x.roundTrip(x.plainRequest(r))
-	if errors.Is(err, context.Canceled) {
-		x.WriteHeader(statusClosed)
-		return nil
-	}
+	next := x.taskRequest(r)
+	response, err := x.roundTrip(next)
+	x.endInformational()
 	if err != nil {
 		return err
 	}
-	if !isPlainResponse(response) {
-		x.response = response
-		return x.proxy.serveWithCaddy(x, r)
+	defer response.Body.Close()
+	if x.body != nil {
+		defer x.body.stop() // over HTTP/2, Close waits until the transport no longer reads the request
 	}
-	x.sendPlain(response)
+	switch status := response.StatusCode; {
+	case status == http.StatusSwitchingProtocols:
+		return x.switchProtocols(r, next.Header.Get("Upgrade"), response)
+	case status < http.StatusOK || status > 999:
+		return invalidStatus(status)
+	}
+	x.sendResponse(response)
 	return nil
 }
 
-// statusClosed is the status in access logs if the client closed the connection before the response.
-const statusClosed = 499
+func invalidStatus(status int) error {
+	return fmt.Errorf("the task sent the invalid status %d", status)
+}
 
-// plainRequest returns a copy of a request for a task.
-func (x *exchange) plainRequest(r *http.Request) *http.Request {
+// taskRequest returns a copy of the client's request, without the parts that concern only the client's
+// connection. `prepare` adds the headers that depend on the route.
+func (x *exchange) taskRequest(r *http.Request) *http.Request {
 	next := r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{Got1xxResponse: x.inform}))
 	address := *r.URL
-	address.Scheme, address.Host = "", ""
-	next.URL, next.Body, next.Close = &address, nil, false
-	next.Header = make(http.Header, len(r.Header)+8) // with room for the headers of proxies
-	copyEndToEnd(next.Header, r.Header)
-	if r.Header["Te"] != nil {
-		next.Header["Te"] = acceptsTrailers
+	next.URL, next.Close, next.Body, next.ContentLength, next.Trailer = &address, false, nil, 0, nil
+	if x.body != nil && r.ContentLength != 0 && r.Method != http.MethodConnect {
+		next.Body, next.ContentLength = x.body, r.ContentLength
+		if len(r.Trailer) > 0 { // HTTP/1.1 has trailers only after a body in chunks
+			next.ContentLength, next.TransferEncoding, next.Trailer = -1, []string{"chunked"}, x.body.trailers(r)
+		}
 	}
-	next.Header["Via"] = append(next.Header["Via"], via(r.ProtoMajor, r.ProtoMinor))
-	next.Header["X-Forwarded-Host"] = []string{r.Host}
-	if next.Header["User-Agent"] == nil {
-		next.Header["User-Agent"] = []string{""} // otherwise, Go adds its own
+
+	h := make(http.Header, len(r.Header)+8) // with room for the headers of proxies
+	next.Header = h
+	copyEndToEnd(h, r.Header)
+	if httpguts.HeaderValuesContainsToken(r.Header["Te"], "trailers") {
+		h["Te"] = []string{"trailers"} // gRPC servers require it
+	}
+	h["Via"] = append(h["Via"], via(r.ProtoMajor, r.ProtoMinor))
+	h["X-Forwarded-Host"] = []string{r.Host}
+	if h["User-Agent"] == nil {
+		h["User-Agent"] = []string{""} // otherwise, Go adds its own
+	}
+	if r.TLS != nil && !r.TLS.HandshakeComplete {
+		h["Early-Data"] = []string{"1"} // RFC 8470, section 5.1
+	}
+	requestUpgrade(next, r)
+	if !isStreamRequest(r) {
+		x.compression.negotiate(h)
 	}
 	return next
 }
 
-// via returns the value of the header Via for a message that this server has received in a version of
-// HTTP. Caddy's handler sends the same.
-func via(major, minor int) string {
-	if major == 1 && minor == 1 {
-		return "1.1 Caddy"
-	}
-	return fmt.Sprintf("%d.%d Caddy", major, minor)
-}
-
 // inform sends an informational response of the task, such as the status 103, to the client.
+// http.Transport calls it in another goroutine, even after RoundTrip has returned an error.
 func (x *exchange) inform(status int, header textproto.MIMEHeader) error {
-	h := x.Header()
+	if status < http.StatusContinue {
+		return invalidStatus(status)
+	}
+	x.informing.Lock()
+	defer x.informing.Unlock()
+	// Clients with HTTP/1.0, such as nginx as a load balancer, would take this response for the final
+	// one (RFC 9110, section 15.2).
+	if x.informed || x.request.Protocol == "HTTP/1.0" {
+		return nil
+	}
+	h := x.header()
 	own := maps.Clone(h)
 	copyEndToEnd(h, http.Header(header))
-	x.WriteHeader(status)
+	x.writer.WriteHeader(status)
 	clear(h)
 	maps.Copy(h, own)
 	return nil
 }
 
+// endInformational makes inform ignore further responses.
+func (x *exchange) endInformational() {
+	x.informing.Lock()
+	defer x.informing.Unlock()
+	x.informed = true
+}
+
 var buffers = sync.Pool{New: func() any { return new([32 << 10]byte) }}
 
-// sendPlain sends the response of a task to the client. If the length is unknown, each part of the body
-// is sent at once, because the task may pause after it.
-func (x *exchange) sendPlain(response *http.Response) {
-	defer response.Body.Close()
-	h := x.Header()
-	h["Via"] = append(h["Via"], via(response.ProtoMajor, response.ProtoMinor))
+// download is the size from which the client receives the header of a response before the first data.
+// For smaller responses, this would only cost time.
+const download = 1 << 20
+
+// sendResponse sends the response of a task to the client. If the task may pause in the body, each part
+// is sent at once.
+func (x *exchange) sendResponse(response *http.Response) {
+	h := x.header()
 	copyEndToEnd(h, response.Header)
-	x.WriteHeader(response.StatusCode)
+	h["Via"] = append(h["Via"], via(response.ProtoMajor, response.ProtoMinor))
+	if len(response.Trailer) > 0 {
+		h["Trailer"] = []string{strings.Join(slices.Sorted(maps.Keys(response.Trailer)), ", ")}
+	}
+	x.compression.allowed = x.compression.allowed && isCompressible(response.Header)
 	if response.Body == http.NoBody {
+		x.writeHeader(response.StatusCode, response.ContentLength)
 		return
 	}
-	flush := http.NewResponseController(x).Flush // an error also makes the next Write fail
-	if response.ContentLength < 0 && !hasData(response.Body) {
-		_ = flush()
-	}
+
 	buffer := buffers.Get().(*[32 << 10]byte)
 	defer buffers.Put(buffer)
-	for {
-		n, err := response.Body.Read(buffer[:])
+	eager := response.ContentLength < 0 || response.ContentLength >= download && !x.compression.allowed ||
+		isEventStream(response.Header) || isIncremental(response.Header)
+	var n int
+	var err error
+	if response.ContentLength < 0 && x.compression.allowed {
+		n, err = x.readBeforeHeader(response, buffer[:])
+	} else {
+		x.writeHeader(response.StatusCode, response.ContentLength)
+		if eager && !hasData(response.Body) {
+			_ = x.flush() // an error also makes the next Write fail
+		}
+		n, err = response.Body.Read(buffer[:])
+	}
+	for ; ; n, err = response.Body.Read(buffer[:]) {
 		if n > 0 {
 			if _, failed := x.Write(buffer[:n]); failed != nil {
 				err = failed
@@ -120,70 +152,49 @@ func (x *exchange) sendPlain(response *http.Response) {
 		if errors.Is(err, io.EOF) {
 			break
 		}
+		if eager || err != nil { // the client can use the start of an incomplete response
+			_ = x.flush()
+		}
 		if err != nil {
-			_ = flush()                 // the client can use the start
-			panic(http.ErrAbortHandler) // ends the response so that the client notices it
-		}
-		if response.ContentLength < 0 {
-			_ = flush()
+			panic(http.ErrAbortHandler)
 		}
 	}
-	if len(response.Trailer) > 0 { // the task has not announced them
-		_ = flush() // Go's server sends trailers only after a response in chunks
+	x.compression.finish()
+	if len(response.Trailer) > 0 {
+		_ = x.flush() // Go's server sends trailers only after a response in chunks
 		for name, values := range response.Trailer {
-			h[http.TrailerPrefix+name] = values
+			if len(values) > 0 {
+				h[http.TrailerPrefix+name] = values // the task need not have announced it
+			}
 		}
 	}
 }
 
-// hasData reports whether the start of a response's body has arrived.
+// silence is how long the header of a response without a length waits for the first data, whose size
+// decides whether the response is compressed. After a longer silence, the client receives the header,
+// and the response stays uncompressed: it is a stream of messages rather than a page.
+const silence = 100 * time.Millisecond
+
+// readBeforeHeader reads the first data of a response, and then writes the header.
+func (x *exchange) readBeforeHeader(response *http.Response, buffer []byte) (int, error) {
+	sent := make(chan struct{})
+	timer := time.AfterFunc(silence, func() {
+		defer close(sent)
+		x.compression.allowed = false
+		x.writeHeader(response.StatusCode, -1)
+		_ = x.flush()
+	})
+	n, err := response.Body.Read(buffer)
+	if timer.Stop() {
+		x.writeHeader(response.StatusCode, int64(n))
+	} else {
+		<-sent
+	}
+	return n, err
+}
+
+// hasData reports whether the start of a response's body is known to have arrived.
 func hasData(body io.Reader) bool {
-	switch b := body.(type) {
-	case *directBody:
-		return b.conn.reader.Buffered() > 0
-	case *startedBody:
-		select {
-		case <-b.started:
-			return true
-		default:
-		}
-	}
-	return false
-}
-
-// copyEndToEnd adds headers to others, except for those that concern only a single connection (RFC 9110,
-// section 7.6.1).
-func copyEndToEnd(to, from http.Header) {
-	named := connectionHeaders(from)
-	for name, values := range from {
-		switch name {
-		case "Connection", "Proxy-Connection", "Keep-Alive", "Proxy-Authenticate", "Proxy-Authorization",
-			"Te", "Trailer", "Transfer-Encoding", "Upgrade", "Alt-Svc":
-			continue
-		}
-		if _, is := named[name]; is {
-			continue
-		}
-		if existing := to[name]; existing != nil {
-			values = append(slices.Clip(existing), values...)
-		}
-		to[name] = slices.Clip(values)
-	}
-}
-
-// connectionHeaders returns the names of the headers that the header Connection lists.
-func connectionHeaders(h http.Header) map[string]struct{} {
-	var names map[string]struct{}
-	for _, value := range h["Connection"] {
-		for name := range strings.SplitSeq(value, ",") {
-			if name = textproto.TrimString(name); name == "" || strings.EqualFold(name, "close") || strings.EqualFold(name, "keep-alive") {
-				continue
-			}
-			if names == nil {
-				names = map[string]struct{}{}
-			}
-			names[http.CanonicalHeaderKey(name)] = struct{}{}
-		}
-	}
-	return names
+	direct, ok := body.(*directBody)
+	return ok && direct.conn.reader.Buffered() > 0
 }

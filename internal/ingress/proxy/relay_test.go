@@ -15,8 +15,7 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// TestHeadersThroughProxy sends a request that relay sends, and one that only Caddy's handler can send.
-// Both must have the same headers.
+// TestHeadersThroughProxy sends one request with directTransport, and one with http.Transport.
 func TestHeadersThroughProxy(t *testing.T) {
 	in := newIngress(t)
 	_, task := startTask(t, "task", func(w http.ResponseWriter, r *http.Request) {
@@ -26,32 +25,29 @@ func TestHeadersThroughProxy(t *testing.T) {
 		delete(r.Header, "X-Request-Id")
 		for name, value := range map[string]string{
 			"Connection": "X-Hop", "X-Hop": "1", "Keep-Alive": "timeout=5", "Proxy-Authenticate": "Basic", "Via": "1.0 task", "Date": "", "X-End": "1",
+			"Alt-Svc": `h3=":8443"`,
 		} {
 			w.Header().Set(name, value)
 		}
-		text := fmt.Sprint(r.Method, r.Host, r.RequestURI, r.Header)
+		text := fmt.Sprint(r.Host, r.RequestURI, r.Header)
 		w.Header().Set("Content-Length", strconv.Itoa(len(text)))
 		_, _ = io.WriteString(w, text)
 	})
 	in.setTasks(task)
-	var results []string
-	for i, te := range []string{"trailers", "trailers, deflate"} {
+	for _, method := range []string{http.MethodGet, http.MethodDelete} {
 		var hints []string
 		trace := &httptrace.ClientTrace{Got1xxResponse: func(status int, header textproto.MIMEHeader) error {
 			hints = append(hints, fmt.Sprint(status, header))
 			return nil
 		}}
-		r, _ := http.NewRequestWithContext(httptrace.WithClientTrace(t.Context(), trace), http.MethodGet, in.plain.URL+"/a%2Fb?c", nil)
+		r, _ := http.NewRequestWithContext(httptrace.WithClientTrace(t.Context(), trace), method, in.plain.URL+"/a%2Fb?c", nil)
 		r.Host = "shop.test"
 		for name, value := range map[string]string{
-			"Te":         te,
+			"Te": "trailers, deflate", "X_Real_Ip": "192.0.2.1", "X.Real.Ip": "192.0.2.1",
 			"Connection": "X-Hop, keep-alive", "X-Hop": "1", "Keep-Alive": "timeout=5", "Proxy-Authorization": "Basic", "Proxy-Connection": "close",
 			"Via": "1.0 other", "X-End": "1", "Accept-Encoding": "identity", "User-Agent": "",
 		} {
 			r.Header.Set(name, value)
-		}
-		if isPlainRequest(r) != (i == 0) {
-			t.Errorf("relay sends a request with TE: %s: %t", te, i != 0)
 		}
 		response, err := in.client.Do(r)
 		if err != nil {
@@ -59,18 +55,44 @@ func TestHeadersThroughProxy(t *testing.T) {
 		}
 		text, err := io.ReadAll(response.Body)
 		response.Body.Close()
-		if err != nil || len(hints) != 1 || !strings.Contains(string(text), "X-End") {
-			t.Errorf("%s, %v, informational responses: %q", text, err, hints)
+		const request = "shop.test/a%2Fb?cmap[Accept-Encoding:[identity] Te:[trailers] Via:[1.0 other 1.1 Warren] X-End:[1] " +
+			"X-Forwarded-For:[127.0.0.1] X-Forwarded-Host:[shop.test] X-Forwarded-Proto:[http] X-Real-Ip:[127.0.0.1]]"
+		if err != nil || string(text) != request {
+			t.Errorf("%s: the task received %s, %v", method, text, err)
 		}
-		for _, hop := range []string{"X-Hop", "Keep-Alive", "Proxy-"} {
-			if all := fmt.Sprint(response.Header, string(text), hints); strings.Contains(all, hop) {
-				t.Errorf("%s passed the proxy: %s", hop, all)
-			}
+		response.Header.Del("Content-Length")
+		const want = "[103 map[Link:[</style.css>; rel=preload]]] " +
+			"map[Content-Type:[text/plain; charset=utf-8] Date:[] Via:[1.0 task 1.1 Warren] X-End:[1]]"
+		if got := fmt.Sprint(hints, response.Header); got != want {
+			t.Errorf("%s: the client received %s", method, got)
 		}
-		results = append(results, fmt.Sprint(response.StatusCode, response.Header, string(text), hints))
 	}
-	if results[0] != results[1] {
-		t.Errorf("relay and Caddy's handler differ:\n%s\n%s", results[0], results[1])
+}
+
+// Go's server panics if it must send such a status.
+func TestInvalidStatusOfTask(t *testing.T) {
+	in := newIngress(t)
+	for _, method := range []string{http.MethodGet, http.MethodPost} {
+		task, _ := rawTask(t, "HTTP/1.1 099 Odd\r\nContent-Type: text/html\r\nTransfer-Encoding: chunked\r\n\r\n")
+		in.setTasks(task)
+		if status, _ := in.do(t, method, "shop.test", "/", nil); status != http.StatusBadGateway {
+			t.Errorf("%s: status %d", method, status)
+		}
+	}
+}
+
+func TestEarlyDataIsMarked(t *testing.T) {
+	in := newIngress(t)
+	_, task := startTask(t, "task", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header["Early-Data"]) })
+	in.Apply(&warrenv1.IngressUpdate{Services: []*warrenv1.WebService{{
+		ServiceId: "shop", Groups: []*warrenv1.WebTaskGroup{webGroup(1, task)}, Routes: []*warrenv1.Route{{Host: "shop.test"}},
+	}}})
+	for complete, want := range map[bool]string{true: "[]", false: "[1]"} {
+		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, "https://shop.test/", nil)
+		r.TLS.HandshakeComplete = complete
+		if in.ServeHTTP(w, r); w.Body.String() != want {
+			t.Errorf("complete handshake: %t: the task received %s", complete, w.Body)
+		}
 	}
 }
 
@@ -101,7 +123,7 @@ func TestNoInformationalResponseOverHTTP10(t *testing.T) {
 	in := newIngress(t)
 	_, task := startTask(t, "task", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusEarlyHints) })
 	in.setTasks(task)
-	for _, method := range []string{http.MethodGet, http.MethodPost} { // by relay, and by Caddy's handler
+	for _, method := range []string{http.MethodGet, http.MethodPost} { // with directTransport, and with http.Transport
 		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", in.plain.Listener.Addr().String())
 		if err != nil {
 			t.Fatal(err)
@@ -176,6 +198,7 @@ func TestIncrementalResponseIsNotBuffered(t *testing.T) {
 }
 
 // gRPC reports most errors in a response that consists of a single frame with headers.
+// It must arrive even if the client has not sent its first message yet.
 func TestGRPCResponseWithoutMessages(t *testing.T) {
 	in := newIngress(t)
 	task := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -195,7 +218,9 @@ func TestGRPCResponseWithoutMessages(t *testing.T) {
 		Groups: []*warrenv1.WebTaskGroup{webGroup(1, webTask(t, "task", task.URL))},
 	}}})
 	for path, length := range map[string]int64{"/": 0, "/announced": -1} {
-		r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, in.secure.URL+path, strings.NewReader("call"))
+		body, client := io.Pipe()
+		defer client.Close()
+		r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, in.secure.URL+path, body)
 		r.Host, r.Header = "api.test", http.Header{"Content-Type": {"application/grpc"}}
 		response, err := in.client.Do(r)
 		if err != nil {

@@ -97,7 +97,7 @@ func TestProxyRemovesRequestForHTTP2Upgrade(t *testing.T) {
 	}
 }
 
-// httptest has no WebSockets over HTTP/2, so this test calls the proxy like Caddy's HTTP/2 server.
+// httptest has no WebSockets over HTTP/2, so this test calls the proxy like Go's HTTP/2 server.
 func TestWebSocketOverHTTP2(t *testing.T) {
 	in := newIngress(t)
 	_, task := startTask(t, "task", echo)

@@ -11,13 +11,17 @@ func wantsPage(r *http.Request) bool {
 	return (r.Method == http.MethodGet || r.Method == http.MethodHead) && strings.Contains(r.Header.Get("Accept"), "text/html")
 }
 
-// redirectToSlash leads from /app to /app/. Otherwise the browser would look for the file "style.css"
+// requireSlash leads from /app to /app/. Otherwise the browser would look for the file "style.css"
 // of the page in the wrong folder.
-func redirectToSlash(x *exchange, r *http.Request) {
+func (x *exchange) requireSlash(r *http.Request) bool {
+	if !x.route.stripPath || r.URL.Path != x.route.path || !wantsPage(r) {
+		return true
+	}
 	location := url.URL{Path: x.route.path + "/", ForceQuery: r.URL.ForceQuery, RawQuery: r.URL.RawQuery}
-	x.Header().Set("Location", location.String())
-	x.Header().Add("Vary", "Accept")
+	x.header().Set("Location", location.String())
+	x.header().Add("Vary", "Accept")
 	x.fail(http.StatusFound)
+	return false
 }
 
 // restorePath adds the path of the route to the paths in the response of a task that has received the

@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/caddyserver/caddy/v2/modules/caddyhttp/reverseproxy"
-
 	"github.com/cuemby/warren/internal/ingress/counts"
 )
 
@@ -38,6 +36,10 @@ const (
 )
 
 var errWithdrawn = errors.New("the task was withdrawn before the request reached it")
+
+// dialError means that a request has not reached the task, so another task can answer it. It hides its
+// cause from errors.Is: a connection that times out is not a task that answers too late.
+type dialError struct{ error }
 
 // task is a task that receives requests. It has its own connections, so that they can be closed when
 // the task is withdrawn.
@@ -168,14 +170,14 @@ var dialer = net.Dialer{
 // dial connects to the task.
 func (t *task) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	if t.withdrawn.Load() { // after the request has chosen the task: another task can answer
-		return nil, reverseproxy.NewDialError(errWithdrawn)
+		return nil, dialError{errWithdrawn}
 	}
 	conn, err := dialer.DialContext(ctx, network, address)
 	if err != nil {
 		if ctx.Err() == nil { // otherwise the client has disconnected, and the task may be reachable
 			t.avoidUntil.Store(time.Now().Add(avoidTime).UnixNano())
 		}
-		return nil, reverseproxy.NewDialError(err)
+		return nil, dialError{err}
 	}
 	t.avoidUntil.Store(0)
 	t.contacts.Add(1)
@@ -225,7 +227,7 @@ func (t *task) dialManager(dial func(ctx context.Context, network, address strin
 			if ctx.Err() == nil {
 				t.avoidUntil.Store(time.Now().Add(avoidTime).UnixNano())
 			}
-			return nil, reverseproxy.NewDialError(err)
+			return nil, dialError{err}
 		}
 		return secured, nil
 	}

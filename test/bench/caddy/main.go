@@ -1,5 +1,5 @@
-// Command caddy is stand-alone Caddy with the modules for a reverse proxy, in the version that
-// warren-ingress contains. The benchmarks compare both.
+// Command caddy is stand-alone Caddy with the modules for a reverse proxy. The benchmarks compare
+// warren-ingress with it.
 package main
 
 import (
