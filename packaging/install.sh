@@ -37,7 +37,8 @@ check
 folder=$(cd "$1" && pwd)
 
 shopt -s nullglob
-if command -v apt-get >/dev/null; then
+# Systems with RPM packages can have a program apt-get, too.
+if command -v apt-get >/dev/null && ! grep -Eqs '^ID(_LIKE)?=.*(suse|fedora|rhel)' /etc/os-release; then
 	files=("$folder"/warrenctl_*_"$deb".deb)
 	version_of() { dpkg-deb --field "$1" Version; }
 	unpack() { dpkg-deb --extract "$1" "$2"; }

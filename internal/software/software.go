@@ -3,7 +3,10 @@ package software
 import (
 	_ "embed" // for the script
 	"errors"
+	"fmt"
+	"maps"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -11,11 +14,18 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
+// FindInstaller is the start of a shell script. It sets the variable installer to the name of the
+// machine's package manager.
+//
+//go:embed installer.sh
+var FindInstaller string
+
+//go:embed upgrade.sh
+var upgradeScript string
+
 // Script is a shell script. Its standard output is for Parse. Its standard error is the output of the
 // package manager.
-//
-//go:embed upgrade.sh
-var Script string
+var Script = FindInstaller + upgradeScript
 
 var steps = map[warrenv1.UpgradeStep]string{
 	warrenv1.UpgradeStep_UPGRADE_STEP_CHECK:   "check",
@@ -60,6 +70,8 @@ func Parse(text string) (*warrenv1.NodeSoftware, error) {
 			s.Updates = uint32(n)
 		case "restart":
 			s.RestartReason = rest
+		case "system":
+			s.System = strings.TrimSpace(rest)
 		case "boot":
 			s.BootId = words[0]
 		}
@@ -76,6 +88,28 @@ func Parse(text string) (*warrenv1.NodeSoftware, error) {
 		}
 	}
 	return s, nil
+}
+
+// DropUninstalled removes the packages that agents of version 0.3.0 report on machines with rpm although
+// they are not installed. Their version is the first word of "package NAME is not installed".
+func DropUninstalled(s *warrenv1.NodeSoftware) {
+	s.Packages = slices.DeleteFunc(s.Packages, func(p *warrenv1.NodePackage) bool { return p.GetVersion() == "package" })
+}
+
+// Untested returns a warning for each system on which Warren's tests do not run. `systems` contains ID
+// and VERSION_ID of os-release(5), by machine. A machine without them is left out.
+func Untested(systems map[string]string) (warnings []string) {
+	machines := map[string][]string{}
+	for _, name := range slices.Sorted(maps.Keys(systems)) {
+		if system := strings.TrimSpace(systems[name]); system != "" && system != "debian 12" && system != "debian 13" {
+			machines[system] = append(machines[system], name)
+		}
+	}
+	for _, system := range slices.Sorted(maps.Keys(machines)) {
+		warnings = append(warnings, fmt.Sprintf("Warren is untested on %s (%s): its tests run on Debian 12 and 13, "+
+			"with apt, dnf 4 and zypper", system, strings.Join(machines[system], ", ")))
+	}
+	return warnings
 }
 
 // releasedFormats are the data formats of packages that do not declare one: those up to 0.2.0.

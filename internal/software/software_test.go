@@ -66,3 +66,21 @@ func TestArguments(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestDropUninstalledPackagesOfOldAgent(t *testing.T) {
+	got, err := Parse("package warren-manager package warren-manager is not installed\n" + output)
+	if err != nil {
+		t.Fatal(err)
+	}
+	DropUninstalled(got)
+	if len(got.GetPackages()) != 1 || Find(got, "warren-agent") == nil {
+		t.Errorf("got %v", got)
+	}
+}
+
+func TestUntestedSystems(t *testing.T) {
+	got := Untested(map[string]string{"m1": "debian 12", "m2": "rocky 10.0", "m3": "rocky 10.0", "old": ""})
+	if len(got) != 1 || !strings.Contains(got[0], "untested on rocky 10.0 (m2, m3)") {
+		t.Errorf("got %q", got)
+	}
+}

@@ -1,13 +1,15 @@
 # Upgrades the packages of this machine, or restarts it. Then it prints what the machine has: a line
 # for each fact, which begins with its name, and the line "done" at the end. Each PACKAGE is a name, or
-# the path of a package's file.
+# the path of a package's file. installer.sh runs first.
 #
 #   STEP VERSION older|newer PACKAGE...
 set -e
 step=$1 version=$2 order=$3
 shift 3
 export LC_ALL=C DEBIAN_FRONTEND=noninteractive ZYPP_LOCK_TIMEOUT=600
-for tool in apt-get dnf zypper none; do ! command -v $tool >/dev/null || break; done
+own='warren-manager warren-agent warren-ingress warrenctl'
+# Keeps Warren's packages out of zypper's updates. The unusual pattern marks the lock as Warren's own.
+lock='warren?*'
 
 # apt keeps configuration files that the administrator has changed, and refuses packages without a
 # valid signature.
@@ -16,20 +18,35 @@ apt() {
 		-o APT::Get::AllowUnauthenticated=false "$@" >&2
 }
 
-# After a power cut during an installation, dpkg's journal is not empty, and apt refuses to work.
+# Three of zypper's exit statuses are no failures (zypper(8)). 102: the machine needs a restart. 103:
+# zypper has updated itself, and must run again. 106: it has skipped an unreachable repository.
+zypp() {
+	zypper -n "$@" >&2 || case $? in
+	102 | 106) ;;
+	103) zypp "$@" ;;
+	*) return 1 ;;
+	esac
+}
+
+# Repairs what a power cut during an installation has left. apt refuses to work while dpkg's journal is
+# not empty.
 resume() {
-	[ $tool != apt-get ] || [ -z "$(ls /var/lib/dpkg/updates)" ] || dpkg --force-confold --configure -a >&2 || true
+	case $installer in
+	apt-get) [ -z "$(ls /var/lib/dpkg/updates)" ] || dpkg --force-confold --configure -a >&2 || true ;;
+	zypper) ! grep -qsF "$lock" /etc/zypp/locks || zypp removelock "$lock" ;;
+	esac
 }
 
 # Prints the version of a package if it is installed. If its upgrade was interrupted, this is the
 # version before the upgrade, so that the upgrade is repeated.
 installed() {
-	case $tool in
+	case $installer in
 	apt-get)
 		dpkg-query -W -f '${db:Status-Status} ${Version} ${Config-Version}\n' "$1" 2>/dev/null |
 			awk '$1 ~ /^(installed|triggers-)/ { print $2 } $1 ~ /^(half-|unpacked)/ { print $3 }'
 		;;
-	*) rpm -q --qf '%{VERSION}\n' "$1" 2>/dev/null || true ;;
+	# rpm prints "is not installed" to standard output.
+	*) rpm -q --qf 'version %{VERSION}\n' "$1" 2>/dev/null | sed -n 's/^version //p' | sort -V | tail -n 1 ;;
 	esac
 }
 
@@ -49,19 +66,23 @@ offered() {
 	for file; do
 		case $file in
 		*/"$package"_*.deb) dpkg-deb -f "$file" Version Provides ;;
-		*/"$package"-[0-9]*.rpm) rpm -qp --qf 'Version: %{VERSION}\n' --provides "$file" ;;
+		*/"$package"-[0-9]*.rpm) rpm -qp --nosignature --qf 'Version: %{VERSION}\n' --provides "$file" ;;
 		esac
 	done | versions "$package"
-	case $tool in
+	case $installer in
 	apt-get) apt-cache show "$package" 2>/dev/null ;;
-	dnf) dnf -q repoquery --showduplicates --qf 'Version: %{version}\n%{provides}\n' "$package" ;;
-	zypper) zypper -q search -s --match-exact -t package "$package" | awk -F ' *[|] *' '$4 ~ /^[0-9]/ { sub(/-[^-]*$/, "", $4); print "Version: " $4 }' ;;
+	dnf) dnf -q -y repoquery --qf 'Version: %{version}\n%{provides}\n' "$package" ;;
+	# With --verbose, the capability that has matched follows the row of each package.
+	zypper)
+		zypper -q -n search --verbose --provides --match-exact -t package "$package" "$package-format" |
+			awk -F ' *[|] *' -v package="$package" '$2 == package { sub(/-[^-]*$/, "", $4); print "Version: " $4 } NF == 1'
+		;;
 	esac | versions "$package"
 }
 
 # The lists of the repositories may be locked or unreachable. Then the last ones decide.
 refresh() {
-	case $tool in
+	case $installer in
 	apt-get) apt update || true ;;
 	dnf) dnf -q -y makecache --refresh >&2 || true ;;
 	zypper) zypper -q -n refresh >&2 || true ;;
@@ -70,11 +91,31 @@ refresh() {
 
 # Prints the packages of the system with updates. Warren's own packages have a step of their own.
 updates() {
-	case $tool in
-	apt-get) apt-get -s -q upgrade --with-new-pkgs | awk '/^Inst [^ ]+ \[/ { print $2 }' | grep -v '^warren' ;;
-	dnf) dnf -q check-update --exclude='warren*' | awk 'NF == 3 { print $1 }' ;;
-	zypper) zypper -q list-patches | awk -F ' *[|] *' '$7 ~ /^needed/ { print $2 }' ;;
-	esac || true
+	case $installer in
+	apt-get) apt-get -s -q upgrade --with-new-pkgs | awk '/^Inst [^ ]+ \[/ { print $2 }' ;;
+	dnf) dnf -q -y repoquery --upgrades --qf '%{name}\n' ;;
+	zypper) zypper -q -n --xmlout list-updates | sed -n 's/.*<update [^>]*\bname="\([^"]*\)".*/\1/p' ;;
+	esac | grep . | grep -vxE "$(echo $own | tr ' ' '|')" | sort -u
+}
+
+# Installs the updates of all packages but Warren's. It does not name the packages, because the package
+# manager would mark them as manually installed, and never remove them when they become unused.
+update_system() {
+	case $installer in
+	apt-get)
+		pins=$(mktemp)
+		trap 'rm -f "$pins"' EXIT
+		printf 'Package: %s\nPin: version *\nPin-Priority: -1\n\n' "$own" >"$pins"
+		[ ! -e /etc/apt/preferences ] || cat /etc/apt/preferences >>"$pins"
+		apt -o Dir::Etc::Preferences="$pins" upgrade --with-new-pkgs
+		;;
+	dnf) dnf -y upgrade --exclude="$(echo $own | tr ' ' ,)" >&2 ;;
+	zypper)
+		trap 'zypper -q -n removelock "$lock" >/dev/null' EXIT
+		zypp addlock "$lock"
+		zypp update
+		;;
+	esac
 }
 
 case $step in
@@ -82,7 +123,7 @@ check) refresh ;;
 warren)
 	resume
 	between==
-	[ $tool != dnf ] || between=-
+	[ $installer != dnf ] || between=-
 	wanted=
 	for package; do
 		name=$(basename "$package" | sed 's/[-_][0-9].*//')
@@ -93,34 +134,29 @@ warren)
 			esac
 		fi
 	done
-	# The words of $wanted are separate arguments.
+	# The words of $wanted are separate arguments. --allow-unsigned-rpm applies only to files, which
+	# the user has chosen: apt and dnf do not check their signatures either.
 	if [ -n "$wanted" ]; then
 		refresh
-		case $tool-$order in
+		case $installer-$order in
 		apt-get-older) apt --allow-downgrades install $wanted ;;
 		apt-get-*) apt install $wanted ;;
 		dnf-older) dnf -y downgrade $wanted >&2 ;;
 		dnf-*) dnf -y install $wanted >&2 ;;
-		zypper-older) zypper -n install --oldpackage $wanted >&2 ;;
-		zypper-*) zypper -n install $wanted >&2 ;;
+		zypper-older) zypp install --allow-unsigned-rpm --oldpackage $wanted ;;
+		zypper-*) zypp install --allow-unsigned-rpm $wanted ;;
 		esac
 	fi
 	;;
 system)
 	resume
 	refresh
-	packages=$(updates)
-	case $tool in
-	apt-get) [ -z "$packages" ] || apt install --only-upgrade $packages ;;
-	dnf) dnf -y upgrade --exclude='warren*' >&2 ;;
-	# Exit status 103: the package manager itself was updated, and must run again.
-	zypper) zypper -n patch >&2 || { [ $? != 103 ] || zypper -n patch >&2; } ;;
-	esac
+	update_system
 	;;
 restart) systemctl reboot >&2 ;;
 esac
 
-for package in warren-manager warren-agent warren-ingress warrenctl; do
+for package in $own; do
 	now=$(installed $package)
 	[ -n "$now" ] || continue
 	echo "package $package $now"
@@ -129,10 +165,11 @@ for package in warren-manager warren-agent warren-ingress warrenctl; do
 	[ -z "$format" ] || echo "format $package $format"
 done
 [ $step != check ] || echo "updates $(updates | wc -l)"
+(. /etc/os-release && echo "system $ID ${VERSION_ID:-}")
 echo "boot $(cat /proc/sys/kernel/random/boot_id)"
 if [ -e /run/reboot-required ] || [ -e /run/reboot-needed ]; then
 	echo "restart the system's updates need it"
-elif [ $tool = dnf ] && dnf -q needs-restarting -r 2>/dev/null | grep -qi 'reboot is required'; then
+elif [ $installer = dnf ] && dnf -q needs-restarting -r 2>/dev/null | grep -qi 'reboot is required'; then
 	echo "restart the system's updates need it"
 elif find /boot -maxdepth 1 -name 'vmlinuz-*' -newerct "@$(sed -n 's/^btime //p' /proc/stat)" 2>/dev/null | grep -q .; then
 	echo "restart a newer kernel is installed"

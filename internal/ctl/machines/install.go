@@ -67,7 +67,7 @@ func installation(installer string, packages []string) string {
 		if files { // only repositories have signatures
 			all = "--allow-unsigned-rpm " + all
 		}
-		commands = "zypper -q -n install " + all
+		commands = zypper("install " + all)
 	default:
 		commands = installer + " -q -y install " + all
 	}
@@ -75,6 +75,12 @@ func installation(installer string, packages []string) string {
 		commands += "\nrm -rf " + uploads
 	}
 	return commands
+}
+
+// zypper returns a command of zypper. It waits while the machine installs its own updates. Exit status
+// 106 means that zypper has skipped an unreachable repository, as on a machine without internet access.
+func zypper(arguments string) string {
+	return "ZYPP_LOCK_TIMEOUT=300 zypper -q -n " + arguments + " || [ $? = 106 ]"
 }
 
 // upload copies files to the machine, and returns their paths there.

@@ -38,14 +38,17 @@ func (m *Machine) Uninstall(ctx context.Context, packages ...string) error {
 	if len(installed) == 0 {
 		return nil
 	}
-	command := m.Installer + " -q -y remove "
+	names := strings.Join(installed, " ")
+	var command string
 	switch m.Installer {
 	case "apt-get":
-		command = resumeDpkg + "DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=300 remove "
+		command = resumeDpkg + "DEBIAN_FRONTEND=noninteractive apt-get -q -y -o DPkg::Lock::Timeout=300 remove " + names
 	case "zypper":
-		command = "zypper -q -n remove "
+		command = zypper("remove " + names)
+	default: // by default, dnf would also remove containerd
+		command = "dnf -q -y --setopt=clean_requirements_on_remove=False remove " + names
 	}
-	return m.change(ctx, "remove "+strings.Join(installed, ", "), command+strings.Join(installed, " "))
+	return m.change(ctx, "remove "+strings.Join(installed, ", "), command)
 }
 
 // Installed returns the names of Warren's packages on the machine.

@@ -112,6 +112,11 @@ func (u *upgrade) prepare(ctx context.Context) error {
 	if err := u.check(ctx); err != nil {
 		return err
 	}
+	systems := map[string]string{}
+	for _, t := range u.targets {
+		systems[t.name] = t.software.GetSystem()
+	}
+	u.Warn(software.Untested(systems)...)
 	if u.version, err = chooseVersion(u.targets, u.Version); err != nil {
 		return err
 	}
@@ -289,6 +294,7 @@ func (u *upgrade) ask(ctx context.Context, t *machine, r *warrenv1.UpgradeNodeRe
 			return nil, err
 		}
 		if m.GetSoftware() != nil {
+			software.DropUninstalled(m.GetSoftware())
 			return m.GetSoftware(), nil
 		}
 		if u.Err.Terminal {
