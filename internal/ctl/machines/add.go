@@ -48,9 +48,9 @@ func (c *Addition) Run(ctx context.Context, s *Session) error {
 	}
 	defer group.Close()
 	wanted := func(*Machine) []string { return packagesFor(c.Manager, c.Ingress) }
-	err = group.refuse(s, Wishes{
+	err = group.refuse(ctx, s, Wishes{
 		Packages: wanted, Ranges: ranges, Cluster: res.GetCluster().GetMeta().GetId(), WireguardPort: network.GetWireguardPort(),
-	})
+	}, from.addsRepository(res))
 	if err != nil {
 		return err
 	}

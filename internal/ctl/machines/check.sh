@@ -1,4 +1,5 @@
 # Prints what Warren needs to know about a machine: a line for each fact, which begins with its name.
+# The script software.FindInstaller runs first.
 . /etc/os-release
 echo "system $ID ${VERSION_ID:-}"
 echo "name $PRETTY_NAME"
@@ -8,11 +9,9 @@ echo "clock $(date +%s)"
 echo "hostname $(cat /proc/sys/kernel/hostname)"
 [ -z "${SUDO_USER:-}" ] || echo sudo
 [ ! -d /run/systemd/system ] || echo "systemd $(systemctl --version | sed -n '1s/^systemd \([0-9]*\).*/\1/p')"
-for tool in apt-get dnf zypper; do
-	! command -v $tool >/dev/null || { echo "installer $tool"; break; }
-done
+echo "installer $installer"
 # The agent needs these parts of the kernel. Only a machine with modules can say which are missing.
-for module in overlay nf_tables veth bridge; do
+for module in overlay nf_tables veth bridge xt_comment; do
 	[ ! -d "/lib/modules/$(uname -r)/kernel" ] || ! command -v modprobe >/dev/null || [ -d /sys/module/$module ] || modprobe -nq $module || echo "lacks $module"
 done
 # Ports are in hexadecimal. 0A means that a program listens, and 07 is an open UDP socket.

@@ -80,7 +80,7 @@ func (c *Creation) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	if err := group.refuse(s, wishes); err != nil {
+	if err := group.refuse(ctx, s, wishes, from.addsRepository(existing)); err != nil {
 		return err
 	}
 	if err := from.prepare(s, existing, group.Machines, wishes.Packages); err != nil {

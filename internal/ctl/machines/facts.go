@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/software"
 )
 
 //go:embed check.sh
@@ -66,7 +67,7 @@ var architectures = map[string]string{"x86_64": "amd64", "aarch64": "arm64"}
 // Check reads the facts about the machine.
 func (m *Machine) Check(ctx context.Context) error {
 	before := time.Now()
-	text, err := m.run(ctx, nil, checkScript)
+	text, err := m.run(ctx, nil, software.FindInstaller+checkScript)
 	if err != nil {
 		return err
 	}
@@ -176,20 +177,31 @@ type Wishes struct {
 	ManagerPort string
 }
 
-// ports returns the ports that the daemon of a package needs on a machine and has not opened yet.
-func (w Wishes) ports(m *Machine, name string, first bool) []string {
-	running := m.Packages[name] != "" && !slices.Contains(m.Stopped, name)
+// portsOf returns the ports on which the daemon of a package listens. `first` is set for the first
+// machine of a command.
+func (w Wishes) portsOf(name string, first bool) []string {
 	switch {
-	case name == "warren-agent" && m.Agent == nil: // it opens the port when it joins
+	case name == "warren-agent":
 		return []string{fmt.Sprintf("%d/udp", cmp.Or(w.WireguardPort, 7421))}
-	case name == "warren-manager" && !running && first:
+	case name == ManagerPackage && first:
 		return []string{cmp.Or(w.ManagerPort, "7420") + "/tcp"}
-	case name == "warren-manager" && !running:
+	case name == ManagerPackage:
 		return []string{"7420/tcp"}
-	case name == "warren-ingress" && m.Packages[name] == "": // systemd keeps them open while it is stopped
+	case name == ingressPackage:
 		return []string{"80/tcp", "443/tcp", "443/udp"}
 	}
 	return nil
+}
+
+// listens reports whether the daemon of a package has already opened its ports.
+func (f *Facts) listens(name string) bool {
+	switch name {
+	case "warren-agent": // it opens the port when it joins
+		return f.Agent != nil
+	case ingressPackage: // systemd keeps them open while it is stopped
+		return f.Packages[name] != ""
+	}
+	return f.Packages[name] != "" && !slices.Contains(f.Stopped, name)
 }
 
 // Problems returns what would prevent that the machines become what a command wants.
@@ -204,8 +216,8 @@ func Problems(machines []*Machine, w Wishes) (problems []string) {
 			add("it is a node of Kubernetes (%s), which manages the same containers' network: use another machine, or stop it with `systemctl disable --now %s`", m.Kubernetes, m.Kubernetes)
 		}
 		for _, p := range w.Packages(m) {
-			for _, port := range w.ports(m, p, i == 0) {
-				if slices.Contains(m.UsedPorts, port) {
+			for _, port := range w.portsOf(p, i == 0) {
+				if !m.listens(p) && slices.Contains(m.UsedPorts, port) {
 					add("another program uses port %s, which %s needs: stop it (`ss -lnp` shows it)", port, p)
 				}
 			}
@@ -247,7 +259,11 @@ func (f *Facts) system(add func(format string, args ...any)) {
 		add("its kernel is Linux %s, and Warren needs %d.%d or newer", f.Kernel, oldestKernel[0], oldestKernel[1])
 	}
 	if len(f.MissingModules) > 0 {
-		add("its kernel lacks %s: install the kernel's other modules, or another kernel", strings.Join(f.MissingModules, ", "))
+		remedy := "install the kernel's other modules, or another kernel"
+		if f.Installer == "dnf" { // the cloud images of Rocky Linux and AlmaLinux 10 do not have this package
+			remedy = "run `dnf install kernel-modules-extra-" + f.Kernel + "` there, or install another kernel"
+		}
+		add("its kernel lacks %s: %s", strings.Join(f.MissingModules, ", "), remedy)
 	}
 	if ahead := f.ClockAhead.Abs(); ahead > clockLimit {
 		add("its clock differs by %s from the one here: set both, for example with NTP", ahead)

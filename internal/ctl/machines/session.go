@@ -48,6 +48,7 @@ func (s *Session) open(ctx context.Context, targets []string, dryRun bool) (*rem
 	if len(targets) == 0 {
 		targets = []string{""} // this machine
 	} else {
+		s.WarnOfUntestedSSH()
 		s.Err.Redraw("connecting to " + strings.Join(targets, ", ") + " … ") // ssh may ask for a password here
 	}
 	group, err := Connect(ctx, targets)
@@ -77,19 +78,6 @@ func (s *Session) RequireAdmin(ctx context.Context, action string) error {
 		return fmt.Errorf("nothing was changed: only admins can %s: use the context of an admin, or run the command as root on a manager's machine", action)
 	}
 	return err
-}
-
-// refuse returns an error with everything that prevents what the command wants.
-func (r *remote) refuse(s *Session, w Wishes) error {
-	if problems := Problems(r.Machines, w); len(problems) > 0 {
-		return fmt.Errorf("nothing was changed, because Warren cannot run there:\n  %s", strings.Join(problems, "\n  "))
-	}
-	for _, m := range r.Machines {
-		if m.Swarm {
-			s.Warn(m.Name() + " belongs to a Docker Swarm. Warren runs beside it, but both can use all processors and memory of the machine")
-		}
-	}
-	return nil
 }
 
 // begin starts to show what happens on the machines, and returns the function that ends this.

@@ -11,7 +11,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -42,7 +45,7 @@ type Machine struct {
 	Report func(step string)
 	// Plan is not nil in a dry run: then it receives all commands that would change the machine.
 	Plan    *Plan
-	control string // the path of the sockets for shared connections
+	control string // the path of the socket of the shared connection; empty if there is none
 	reached bool   // ssh has connected before
 }
 
@@ -53,6 +56,14 @@ func (m *Machine) Name() string {
 	}
 	host := m.Target[strings.LastIndexByte(m.Target, '@')+1:]
 	return strings.TrimPrefix(host, "ssh://")
+}
+
+// WarnOfUntestedSSH prints a warning if this computer has a system from which Warren's tests have never
+// reached a machine.
+func (s *Session) WarnOfUntestedSSH() {
+	if runtime.GOOS != "linux" {
+		s.Warn("commands over SSH are tested only from Linux, and untested from " + runtime.GOOS)
+	}
 }
 
 // Finds reports whether ssh finds the host of a target: by the user's configuration, or by its
@@ -78,19 +89,38 @@ func Finds(ctx context.Context, target string) bool {
 // Group is a number of connected machines.
 type Group struct {
 	Machines []*Machine
-	dir      string
+	dir      string // contains the sockets of the shared connections
 }
 
+// socketFolder matches the folders in which ssh can create its sockets. The path of a socket is limited
+// to 103 bytes on macOS. Connect adds up to 26 bytes to the folder, and ssh 17 more. ssh also interprets
+// spaces, quotes, % and $ in the path.
+var socketFolder = regexp.MustCompile(`^/[\w/.+-]{0,59}$`)
+
 // Connect opens a connection to each machine, one after another, because ssh may ask for a
-// password. All later commands use these connections. An empty target is this computer.
+// password. All later commands use these connections, except on Windows, whose ssh cannot share
+// connections. An empty target is this computer.
 func Connect(ctx context.Context, targets []string) (*Group, error) {
-	dir, err := os.MkdirTemp("", "warren-ssh-")
-	if err != nil {
-		return nil, err
+	return connectFrom(ctx, runtime.GOOS, targets)
+}
+
+// connectFrom is Connect for a computer with the given operating system.
+func connectFrom(ctx context.Context, system string, targets []string) (_ *Group, err error) {
+	g := &Group{}
+	if system != "windows" {
+		parent := os.TempDir()
+		if !socketFolder.MatchString(parent) {
+			parent = "/tmp"
+		}
+		if g.dir, err = os.MkdirTemp(parent, "warren-ssh-"); err != nil {
+			return nil, fmt.Errorf("create a folder for the sockets of ssh: %w: set TMPDIR to a folder with a short path", err)
+		}
 	}
-	g := &Group{dir: dir}
-	for _, target := range targets {
-		m := &Machine{Target: target, control: filepath.Join(dir, "%C")}
+	for i, target := range targets {
+		m := &Machine{Target: target}
+		if g.dir != "" && target != "" {
+			m.control = filepath.Join(g.dir, strconv.Itoa(i))
+		}
 		if _, err := m.run(ctx, nil, "true"); err != nil {
 			return nil, errors.Join(err, g.Close())
 		}
@@ -105,7 +135,7 @@ func (g *Group) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	for _, m := range g.Machines {
-		if m.Target != "" {
+		if m.control != "" {
 			_ = exec.CommandContext(ctx, "ssh", m.options("-O", "exit")...).Run() // ssh ends the connection soon anyway
 		}
 	}
@@ -114,7 +144,10 @@ func (g *Group) Close() error {
 
 // options returns the arguments of ssh for this machine. `more` comes before the target.
 func (m *Machine) options(more ...string) []string {
-	args := []string{"-o", "ControlMaster=auto", "-o", "ControlPersist=60", "-o", "ControlPath=" + m.control, "-o", "ConnectTimeout=15"}
+	args := []string{"-o", "ConnectTimeout=15"}
+	if m.control != "" {
+		args = append(args, "-o", "ControlMaster=auto", "-o", "ControlPersist=60", "-o", "ControlPath="+m.control)
+	}
 	return append(append(args, more...), "--", m.Target)
 }
 

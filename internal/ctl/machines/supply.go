@@ -63,6 +63,15 @@ func (p *Supply) Recall(s *Session, remembered *warrenv1.PackageSource, release 
 	return nil
 }
 
+// addsRepository reports whether machines will get another package repository. `cluster` is nil if it
+// does not exist yet.
+func (p *Supply) addsRepository(cluster *warrenv1.GetClusterResponse) bool {
+	if p.Given {
+		return p.Source.GetRepository() != nil
+	}
+	return cluster.GetCluster().GetSpec().GetPackages().GetRepository() != nil
+}
+
 // prepare chooses the source for the packages that machines lack, and checks that a folder contains
 // them in the version of the cluster. `cluster` is nil if it does not exist yet.
 func (p *Supply) prepare(s *Session, cluster *warrenv1.GetClusterResponse, group []*Machine, wanted func(*Machine) []string) error {

@@ -105,6 +105,7 @@ func (u *upgrade) connect(ctx context.Context, cluster string) error {
 	case names != "":
 		return fmt.Errorf("nothing was changed: these machines have no agent that can upgrade them: %s: give --ssh root@{hostname} to upgrade them over SSH", names)
 	}
+	u.WarnOfUntestedSSH()
 	var err error
 	if u.group, err = machines.Connect(ctx, ssh); err != nil {
 		if u.SSH == "" && slices.ContainsFunc(ssh, func(target string) bool { return target != "" }) {
