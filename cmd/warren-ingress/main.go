@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/coreos/go-systemd/v22/daemon"
+	_ "golang.org/x/crypto/x509roots/fallback" // to verify ACME servers on machines without root certificates
 
 	"github.com/cuemby/warren/internal/daemonflags"
 	"github.com/cuemby/warren/internal/gcpacer"

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"crypto/x509"
 	"io"
 	"net/netip"
 	"os"
@@ -71,4 +72,13 @@ func TestIngressExitCodes(t *testing.T) {
 
 func TestPackagedIngressConfigurationContainsDefaults(t *testing.T) {
 	daemonflagstest.CheckConffile[flags](t, program(), run)
+}
+
+// Go reads the root certificates of the machine only once, so no other test here may use them.
+func TestIngressHasFallbackRootCertificates(t *testing.T) {
+	t.Setenv("SSL_CERT_FILE", file(t, ""))
+	t.Setenv("SSL_CERT_DIR", t.TempDir())
+	if roots, err := x509.SystemCertPool(); err != nil || roots.Equal(x509.NewCertPool()) {
+		t.Errorf("no root certificates: %v", err)
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -63,6 +64,9 @@ type Config struct {
 // Run serves web requests until ctx ends, or until a new process has replaced this one and all
 // connections have ended. It calls `ready` when it accepts connections.
 func Run(ctx context.Context, c Config, ready func()) error {
+	// Go's HTTP client and quic-go write to the standard logger, for example if a task sends too much data.
+	log.SetFlags(0)
+	log.SetOutput(serverLog{c.Logger})
 	before, err := findPredecessor()
 	if err != nil {
 		return err

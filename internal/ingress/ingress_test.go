@@ -181,6 +181,7 @@ type process struct {
 	http   string
 	https  string
 	sent   bytes.Buffer
+	pid    int // set by startShop
 }
 
 func startProcess(t *testing.T, a *agent) *process {

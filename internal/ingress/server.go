@@ -82,8 +82,8 @@ func (s *server) newHTTPServer() *http.Server {
 	}
 }
 
-// serverLog writes the log of Go's HTTP server to the log of this process. Most of its lines are about
-// clients that do not follow the protocol.
+// serverLog writes the log of the HTTP libraries to the log of this process. Most of its lines are about
+// clients or tasks that do not follow the protocol.
 type serverLog struct{ logger *slog.Logger }
 
 // Write implements io.Writer.

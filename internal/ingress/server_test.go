@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
+	"golang.org/x/net/http2"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -31,9 +31,8 @@ func startShop(t *testing.T, handler http.HandlerFunc) *process {
 		Groups: []*warrenv1.WebTaskGroup{{Weight: 1, Tasks: []*warrenv1.WebTask{{TaskId: "t1", Address: tcp.IP.String(), DefaultPort: uint32(tcp.Port)}}}},
 	})
 	p := startProcess(t, a)
-	pid := p.await(t, "ready")
+	p.pid = p.await(t, "ready")
 	<-a.issued
-	t.Cleanup(func() { _ = syscall.Kill(pid, syscall.SIGTERM) })
 	return p
 }
 
@@ -134,7 +133,7 @@ func TestTLSSettings(t *testing.T) {
 }
 
 // The task knows only WebSockets over HTTP/1.1.
-func TestWebSocketOverHTTP3(t *testing.T) {
+func TestWebSocketOverHTTP2AndHTTP3(t *testing.T) {
 	t.Parallel()
 	p := startShop(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet || r.Header.Get("Upgrade") != "websocket" || len(r.Header.Get("Sec-Websocket-Key")) != 24 {
@@ -149,27 +148,56 @@ func TestWebSocketOverHTTP3(t *testing.T) {
 			"Sec-WebSocket-Accept: a\r\nSec-WebSocket-Protocol: chat\r\n\r\n")
 		_, _ = io.CopyN(conn, conn, 5)
 	})
-	config := shopTLS()
-	config.NextProtos = []string{http3.NextProtoH3}
-	conn, err := quic.DialAddr(t.Context(), p.https, config, nil)
+	h2, h3 := &http2.Transport{TLSClientConfig: shopTLS()}, &http3.Transport{TLSClientConfig: shopTLS()}
+	defer h2.CloseIdleConnections()
+	defer h3.Close()
+	for _, transport := range []http.RoundTripper{h2, h3} {
+		body, client := io.Pipe()
+		defer client.Close()
+		r, _ := http.NewRequestWithContext(t.Context(), http.MethodConnect, "https://"+p.https+"/socket", body)
+		r.Host, r.Proto = "shop.internal", "websocket"
+		if transport == h2 {
+			r.Header[":protocol"] = []string{"websocket"}
+		}
+		response, err := transport.RoundTrip(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+		if h := response.Header; response.StatusCode != http.StatusOK || h.Get("Sec-Websocket-Protocol") != "chat" || h["Sec-Websocket-Accept"] != nil {
+			t.Fatalf("%s %s, %v", response.Proto, response.Status, h)
+		}
+		fmt.Fprint(client, "hello")
+		if text, err := io.ReadAll(response.Body); err != nil || string(text) != "hello" {
+			t.Errorf("%s: %q, %v", response.Proto, text, err)
+		}
+	}
+}
+
+// Go's HTTP client logs the data that a task sends after its response.
+func TestLibrariesLogOnlyAtLevelDebug(t *testing.T) {
+	t.Parallel()
+	closed := make(chan struct{})
+	p := startShop(t, func(w http.ResponseWriter, _ *http.Request) {
+		defer close(closed)
+		conn, _, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			panic(err)
+		}
+		defer conn.Close()
+		fmt.Fprint(conn, "HTTP/1.1 204 No Content\r\n\r\nsurplus")
+		_, _ = io.Copy(io.Discard, conn)
+	})
+	r, _ := http.NewRequestWithContext(t.Context(), http.MethodDelete, "http://"+p.http, nil)
+	r.Host, r.Close = "shop.internal", true
+	response, err := new(http.Transport).RoundTrip(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer conn.CloseWithError(0, "")
-	body, client := io.Pipe()
-	defer client.Close()
-	r, _ := http.NewRequestWithContext(t.Context(), http.MethodConnect, "https://shop.internal/socket", body)
-	r.Proto = "websocket"
-	response, err := new(http3.Transport).NewClientConn(conn).RoundTrip(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer response.Body.Close()
-	if h := response.Header; response.StatusCode != http.StatusOK || h.Get("Sec-Websocket-Protocol") != "chat" || h["Sec-Websocket-Accept"] != nil {
-		t.Fatalf("%s, %v", response.Status, h)
-	}
-	fmt.Fprint(client, "hello")
-	if text, err := io.ReadAll(response.Body); err != nil || string(text) != "hello" {
-		t.Errorf("%q, %v", text, err)
+	response.Body.Close()
+	<-closed
+	kill(t, p.pid, syscall.SIGTERM)
+	if p.await(t, "ended"); strings.Contains(p.sent.String(), "surplus") {
+		t.Error("the log has the data of the task")
 	}
 }
