@@ -42,7 +42,10 @@ func (h *eventService) WatchEvents(ctx context.Context, req *warrenv1.WatchEvent
 	if forward.Stale(ctx) && !req.GetNoFollow() {
 		return refusal.Unavailable("the cluster has no leader, so there are no new events: try again later, or ask only for past events (no_follow)")
 	}
-	reader := h.log.Reader(since)
+	reader, batch := h.log.Reader(since), maxEventsPerMessage
+	if reader.Details = req.GetDetails(); reader.Details {
+		batch = 1 // the labels of one service can fill a large part of a message
+	}
 	// The first message shows the caller that the call was accepted, and that it receives all events
 	// from now on. The headers alone do not: those of a refused stream are the same.
 	first := &warrenv1.WatchEventsResponse{}
@@ -53,7 +56,7 @@ func (h *eventService) WatchEvents(ctx context.Context, req *warrenv1.WatchEvent
 		return err
 	}
 	for {
-		taken, err := reader.Take(maxEventsPerMessage)
+		taken, err := reader.Take(batch)
 		if err != nil {
 			return err
 		}

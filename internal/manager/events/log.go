@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -21,10 +23,16 @@ var ErrOverrun = errors.New("events came faster than they were read, and some we
 // Log keeps the newest events. It is safe for concurrent use.
 type Log struct {
 	mu   sync.Mutex
-	ring []*warrenv1.Event // event number n is at n % capacity
-	next uint64            // the number of the next event
-	more chan struct{}     // closed when the next event is added
-	gap  time.Time         // all events since this time are known; zero if all events are
+	ring []entry       // event number n is at n % capacity
+	next uint64        // the number of the next event
+	more chan struct{} // closed when the next event is added
+	gap  time.Time     // all events since this time are known; zero if all events are
+}
+
+// entry is an event without its details, which most readers must not receive.
+type entry struct {
+	*warrenv1.Event
+	details *warrenv1.EventDetails
 }
 
 // NewLog returns a log without events.
@@ -45,13 +53,13 @@ func (l *Log) Run(ctx context.Context, feed *state.Feed) error {
 		}
 		var events []*warrenv1.Event
 		for _, c := range batch.Changes {
-			events = append(events, From(batch.Snapshot, c, now)...)
+			events = append(events, withDetails(batch.Snapshot, c, From(batch.Snapshot, c, now))...)
 		}
 		l.Append(events...)
 	}
 }
 
-// Append adds events, oldest first. The log keeps the events, so the caller must not change them
+// Append adds events, oldest first. The log keeps the events, so the caller must not use them
 // afterwards.
 func (l *Log) Append(events ...*warrenv1.Event) {
 	if len(events) == 0 {
@@ -63,10 +71,12 @@ func (l *Log) Append(events ...*warrenv1.Event) {
 		l.gap = first // events that are replayed after a start are older than the start
 	}
 	for _, e := range events {
+		added := entry{e, e.GetDetails()}
+		e.Details = nil
 		if len(l.ring) < capacity {
-			l.ring = append(l.ring, e)
+			l.ring = append(l.ring, added)
 		} else {
-			l.ring[l.next%capacity] = e
+			l.ring[l.next%capacity] = added
 		}
 		l.next++
 	}
@@ -119,7 +129,7 @@ func (l *Log) Remembered() []*warrenv1.Event {
 	defer l.mu.Unlock()
 	all := make([]*warrenv1.Event, 0, len(l.ring))
 	for n := l.next - uint64(len(l.ring)); n < l.next; n++ {
-		all = append(all, l.ring[n%capacity])
+		all = append(all, l.ring[n%capacity].Event)
 	}
 	return all
 }
@@ -127,6 +137,9 @@ func (l *Log) Remembered() []*warrenv1.Event {
 // Reader is one reader's position in a Log. Only one goroutine may use it at a time. It need not be
 // closed.
 type Reader struct {
+	// Details makes Take return the events with their details.
+	Details bool
+
 	log  *Log
 	next uint64
 }
@@ -144,7 +157,12 @@ func (r *Reader) Take(limit int) ([]*warrenv1.Event, error) {
 	}
 	var events []*warrenv1.Event
 	for ; r.next < r.log.next && len(events) < limit; r.next++ {
-		events = append(events, r.log.ring[r.next%capacity])
+		e := r.log.ring[r.next%capacity]
+		if r.Details {
+			e.Event = proto.CloneOf(e.Event)
+			e.Event.Details = e.details
+		}
+		events = append(events, e.Event)
 	}
 	return events, nil
 }
