@@ -199,7 +199,7 @@ func (o operator) checkBackupSecrets(before, after *warrenv1.ScheduleSpec) error
 // tools such as Traefik and swarm-cronjob expose and start it. `sameLabels` is false if the labels of the
 // schedule that contains the spec change.
 func (o operator) checkAccess(what string, before, after *warrenv1.ServiceSpec, sameLabels bool) error {
-	sameLabels = sameLabels && maps.Equal(before.GetLabels(), after.GetLabels())
+	sameLabels = sameLabels && specs.SameLabels(before.GetLabels(), after.GetLabels())
 	access := o.reservedAccess(after.GetTask())
 	if len(access) == 0 || sameLabels && proto.Equal(withoutAmounts(before), withoutAmounts(after)) {
 		return nil

@@ -21,6 +21,17 @@ func (u StackUser) checkImage(name string) error {
 	return u.refuse("whose images have the names STACK and STACK/…, and not image %s", name)
 }
 
+// CheckRegistry returns an error unless the managers may ask a registry for the user. The user must not
+// choose the address to which they connect. So the registry must be Docker Hub, or have a login in the
+// cluster: only operators of the whole cluster store logins, and the tasks of all stacks use them.
+func (u StackUser) CheckRegistry(s state.Snapshot, registry string) error {
+	if registry == specs.DockerHub || s.Secret(specs.SecretID(warrenv1.SecretKind_SECRET_KIND_REGISTRY_LOGIN, registry)) != nil {
+		return nil
+	}
+	return u.refuse("and can look up images only in Docker Hub and in registries that the cluster has a login for: "+
+		"ask an operator of the whole cluster to run `warrenctl registry login %s`", registry)
+}
+
 // StackOfImage returns the stack of the user to which an image belongs by its name, or "". The name
 // library/shop is the same as shop, so it belongs to the stack shop, and not to a stack named library.
 func (u StackUser) StackOfImage(name string) string {

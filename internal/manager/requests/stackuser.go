@@ -119,6 +119,8 @@ func (u StackUser) CheckRequest(s state.Snapshot, message any) error {
 		return u.checkStart(s, r.GetStart())
 	case *warrenv1.ListImagesRequest, *warrenv1.GetImageRequest: // see OwnPart; GetImage hides those of other stacks
 		return nil
+	case *warrenv1.ResolveImageRequest: // the handler calls CheckRegistry, unless the image was pushed
+		return nil
 	case *warrenv1.DeleteImageRequest:
 		return u.checkImage(r.GetName())
 	case *warrenv1.UploadBlobRequest: // the later messages do not name the image

@@ -9,12 +9,14 @@ import (
 	"github.com/google/go-containerregistry/pkg/authn"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/newerimages"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/registryclient"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -43,11 +45,19 @@ func (h *Handler) ResolveImage(ctx context.Context, req *warrenv1.ResolveImageRe
 	if registry == "" {
 		return nil, refusal.InvalidField("image", "is not the name of an image, such as nginx:1.27 or registry.example:5000/team/app:1.2")
 	}
-	if pushed := h.Store.Snapshot().PushedAs(req.GetImage()); pushed != nil && !strings.Contains(req.GetImage(), "@") {
-		if pushed.GetStack() != "" {
+	s, who := h.Store.Snapshot(), caller.From(ctx)
+	user := requests.StackUserOf(s, who)
+	if pushed := s.PushedAs(req.GetImage()); pushed != nil && visible(ctx, s, pushed) && !strings.Contains(req.GetImage(), "@") {
+		// The request does not name a stack. It is known only if the user has just one.
+		if pushed.GetStack() != "" && (!pki.IsStackUser(who.Role) || len(user.Stacks()) > 1) {
 			return nil, refusal.NotFound("%s was pushed for stack %s: only its services use this image, without a digest", req.GetImage(), pushed.GetStack())
 		}
 		return resolvedToPushed(req.GetImage(), pushed), nil
+	}
+	if pki.IsStackUser(who.Role) {
+		if err := user.CheckRegistry(s, registry); err != nil {
+			return nil, err
+		}
 	}
 	found, err := registryclient.Resolve(ctx, req.GetImage(), func(_ context.Context, host string) (authn.Authenticator, error) {
 		if req.GetLogin() != nil && specs.RegistryName(host) == registry {

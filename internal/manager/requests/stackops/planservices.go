@@ -117,7 +117,14 @@ func (p *stackPlan) planService(ctx context.Context, service *plannedService) er
 		return err
 	}
 	spec, kept := keepNewerImage(p.before, service.before, spec, p.rollbackOf != 0)
-	spec = keepSameImage(p.before, service.before, spec)
+	given := spec.GetTask().GetContainer().GetImage()
+	spec = keepSameImage(p.before, service.before, spec, p.rollbackOf != 0)
+	if image := spec.GetTask().GetContainer().GetImage(); digestOf(given) == "" && digestOf(image) != "" {
+		service.given = proto.CloneOf(service.given)
+		service.given.Task.Container.Image = image // a rollback to this deploy needs the digest
+		kept = "the tasks keep their image, because the deploy has no digest for " + given +
+			": if the tag has moved, add its digest, or deploy with `warrenctl stack deploy --resolve-image always`"
+	}
 	if kept != "" {
 		p.warnings = append(p.warnings, service.spec.GetName()+": "+kept)
 	}
