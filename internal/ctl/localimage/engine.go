@@ -34,6 +34,10 @@ func findDocker(ctx context.Context, name string) (*Source, error) {
 	if _, err := exec.LookPath("docker"); err != nil {
 		return nil, errAbsent
 	}
+	// A cluster describes the images of its tasks, but cannot save them. findInEngine reports errors.
+	if server, _ := output(ctx, "docker", "version", "--format", "{{.Server.Platform.Name}}"); string(bytes.TrimSpace(server)) == "Warren" {
+		return nil, errors.New("docker is connected to a Warren cluster: unset DOCKER_HOST, or run `docker context use default`")
+	}
 	return findInEngine(ctx, name, Docker, "docker")
 }
 

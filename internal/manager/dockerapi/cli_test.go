@@ -68,6 +68,11 @@ var dockerSteps = []struct{ command, want string }{
 	{"volume ls", `local shop_data`}, // as in Docker, volumes stay
 	{"volume rm shop_data", `shop_data`},
 	{"run app:1", `.*Warren runs services, not single containers: use .warrenctl run. or .docker service create.*`},
+	{"load -i large", `.*.warrenctl image push --file FILE IMAGE.`},
+	{"build .", `.*Warren does not build images.*.warrenctl image push IMAGE.`},
+	{"push app:1", `.*.warrenctl image push IMAGE.`},
+	{"tag app:1 app:2", `.*.warrenctl image push IMAGE.`},
+	{"import large", `.*.warrenctl image push IMAGE.`},
 	{"search app", `.*Warren does not search for images.*`},
 	{"swarm leave", `.*remove a machine with .warrenctl machine rm. or .warrenctl cluster leave.`},
 	{"swarm join-token worker", `.*this manager's machine runs no tasks.*warrenctl machine add.*`},
@@ -86,7 +91,10 @@ func TestDockerCommandLineWorksWithWarren(t *testing.T) {
 			t.Parallel()
 			c := simcluster.Start(t, "n1", "n2")
 			dir := t.TempDir()
-			for name, text := range map[string]string{"stack.yml": shopFile, "key": "secret"} {
+			for name, text := range map[string]string{
+				"stack.yml": shopFile, "key": "secret", "Dockerfile": "FROM scratch",
+				"large": string(make([]byte, 8<<20)), // the refusal comes before the end of the request
+			} {
 				if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 					t.Fatal(err)
 				}

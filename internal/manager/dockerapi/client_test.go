@@ -3,10 +3,12 @@ package dockerapi_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -272,6 +274,12 @@ func TestClientVersions(t *testing.T) {
 	}
 }
 
+func TestRefusalComesBeforeVersionCheck(t *testing.T) {
+	if _, answer := send(t, simcluster.Start(t), http.MethodPost, "/v1.22/images/load", ""); !strings.Contains(answer, "warrenctl image push") {
+		t.Errorf("got %s", answer)
+	}
+}
+
 func TestNamesWithUpperCaseLetters(t *testing.T) {
 	c := simcluster.Start(t, "n1")
 	d, ctx := dial(t, c.DockerSocket()), t.Context()
@@ -289,6 +297,14 @@ func TestNamesWithUpperCaseLetters(t *testing.T) {
 	check(nil, c.Await(ctx, "myshop", 1))
 	if _, err := d.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: specOf("MYSHOP", "app:1")}); !errdefs.IsConflict(err) {
 		t.Errorf("the same name in another spelling: got error %v, want a conflict", err)
+	} else if !strings.Contains(err.Error(), "service MYSHOP already exists") {
+		t.Errorf("got error %v, want the name as it was sent", err)
+	}
+	if _, err := d.NetworkCreate(ctx, "BackEnd", client.NetworkCreateOptions{}); !strings.Contains(fmt.Sprint(err), "network BackEnd already exists") {
+		t.Errorf("got error %v, want the name as it was sent", err)
+	}
+	if _, err := d.ServiceInspect(ctx, "MyBlog", client.ServiceInspectOptions{}); !errdefs.IsNotFound(err) || !strings.Contains(err.Error(), "MyBlog") {
+		t.Errorf("got error %v, want the name as it was sent", err)
 	}
 
 	read, err := d.ServiceInspect(ctx, "MyShop", client.ServiceInspectOptions{})
@@ -309,4 +325,24 @@ func TestNamesWithUpperCaseLetters(t *testing.T) {
 	}
 	check(d.ServiceRemove(ctx, "MyShop", client.ServiceRemoveOptions{}))
 	check(d.NetworkRemove(ctx, "BackEnd", client.NetworkRemoveOptions{}))
+}
+
+func TestInitIsReturnedAsItWasSent(t *testing.T) {
+	c := simcluster.Start(t, "n1")
+	d := dial(t, c.DockerSocket())
+	for name, sent := range map[string]*bool{"missing": nil, "on": new(true), "off": new(false)} {
+		spec := specOf(name, "app:1")
+		spec.TaskTemplate.ContainerSpec.Init = sent
+		if _, err := d.ServiceCreate(t.Context(), client.ServiceCreateOptions{Spec: spec}); err != nil {
+			t.Fatal(err)
+		}
+		got, err := d.ContainerInspect(t.Context(), awaitEvent(t, d, "event=start container="+name).Actor.ID, client.ContainerInspectOptions{})
+		if err != nil || !reflect.DeepEqual(got.Container.HostConfig.Init, sent) {
+			t.Errorf("%s: got %s, %v", name, got.Raw, err)
+		}
+		read, err := d.ServiceInspect(t.Context(), name, client.ServiceInspectOptions{})
+		if spec = read.Service.Spec; err != nil || !reflect.DeepEqual(spec.TaskTemplate.ContainerSpec.Init, sent) || len(spec.Labels) > 0 {
+			t.Errorf("%s: got %s, %v", name, read.Raw, err)
+		}
+	}
 }

@@ -2,7 +2,6 @@ package dockerapi
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"net/http"
 	"net/netip"
@@ -11,19 +10,18 @@ import (
 	"strings"
 	"time"
 
-	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// taskName returns the name that Docker gives the container of a task: SERVICE.SLOT.TASK, or
+// containerName returns the name that Docker gives the container of a task: SERVICE.SLOT.TASK, or
 // SERVICE.NODE.TASK for a global service.
-func taskName(e *warrenv1.TaskEntry) string {
-	t := e.GetTask()
+func containerName(t *warrenv1.Task) string {
 	slot := t.GetNodeId()
 	if t.GetSlot() > 0 {
 		slot = strconv.FormatUint(uint64(t.GetSlot()), 10)
@@ -31,18 +29,17 @@ func taskName(e *warrenv1.TaskEntry) string {
 	return t.GetServiceName() + "." + slot + "." + t.GetMeta().GetId()
 }
 
-// labelsOf returns the labels of a task's container, with those by which programs find its service
-// (moby: daemon/cluster/executor/container/container.go).
-func (w *world) labelsOf(e *warrenv1.TaskEntry) map[string]string {
-	t := e.GetTask()
+// containerLabels returns the labels of a task's container: its own, and those by which programs find
+// its service (moby: daemon/cluster/executor/container/container.go).
+func containerLabels(t *warrenv1.Task, own, ofService map[string]string) map[string]string {
 	labels := map[string]string{}
-	maps.Copy(labels, w.services[t.GetServiceId()].GetSpec().GetTask().GetContainer().GetLabels())
+	maps.Copy(labels, own)
 	labels["com.docker.swarm.node.id"] = t.GetNodeId()
 	labels["com.docker.swarm.service.id"] = t.GetServiceId()
-	labels["com.docker.swarm.service.name"], _ = shownName(t.GetServiceName(), w.services[t.GetServiceId()].GetSpec().GetLabels())
+	labels["com.docker.swarm.service.name"], _ = shownName(t.GetServiceName(), ofService)
 	labels["com.docker.swarm.task"] = ""
 	labels["com.docker.swarm.task.id"] = t.GetMeta().GetId()
-	labels["com.docker.swarm.task.name"] = taskName(e)
+	labels["com.docker.swarm.task.name"] = containerName(t)
 	return labels
 }
 
@@ -56,49 +53,24 @@ func containerState(t *warrenv1.Task) container.ContainerState {
 	return container.StateCreated
 }
 
-// listContainers returns the containers of all tasks in the cluster.
-func (h *Handler) listContainers(r *http.Request) (any, error) {
-	f, err := readFilters(r, "ancestor", "before", "expose", "exited", "health", "id", "isolation", "is-task", "label", "name", "network", "publish", "since", "status", "volume")
-	if err != nil {
-		return nil, err
-	}
-	w, err := h.world(r.Context())
-	if err != nil {
-		return nil, err
-	}
-	entries, err := h.allTasks(r.Context(), w, nil)
-	if err != nil {
-		return nil, err
-	}
-	found := []container.Summary{}
-	for _, e := range entries {
-		t := e.GetTask()
-		state := containerState(t)
-		if node := nodeOf(r.Context()); node != "" && node != t.GetNodeId() {
-			continue
+var healthStates = map[warrenv1.HealthState]container.HealthStatus{
+	warrenv1.HealthState_HEALTH_STATE_STARTING:  container.Starting,
+	warrenv1.HealthState_HEALTH_STATE_HEALTHY:   container.Healthy,
+	warrenv1.HealthState_HEALTH_STATE_UNHEALTHY: container.Unhealthy,
+}
+
+// mountPoints returns the mounts of a task's container.
+func mountPoints(t *warrenv1.Task, template *warrenv1.TaskSpec) []container.MountPoint {
+	points := []container.MountPoint{}
+	for _, m := range specs.ForProgram(template).GetContainer().GetMounts() {
+		point := container.MountPoint{Type: mountToDocker(m).Type, Source: m.GetSource(), Destination: m.GetTarget(), RW: !m.GetReadOnly()}
+		if point.Type == mount.TypeVolume {
+			point.Name, _ = specs.VolumeName(m, t.GetServiceName(), t.GetSlot()) // the managers have checked it
+			point.Driver = "local"
 		}
-		if t.GetStatus().GetAttempt() == 0 || state != container.StateRunning && !flag(r, "all") && len(f["status"]) == 0 {
-			continue
-		}
-		labels := w.labelsOf(e)
-		id := containerID(t.GetMeta().GetId())
-		if !f.prefix("id", id) || !f.contains("name", "/"+taskName(e)) || !f.labels("label", labels) || !f.has("status", string(state)) || !f.has("ancestor", e.GetImage()) ||
-			!f.has("is-task", "true") {
-			continue
-		}
-		since := t.GetStatus().GetStartedAt().AsTime()
-		words := "Up " + units.HumanDuration(time.Since(since))
-		if state != container.StateRunning {
-			words = fmt.Sprintf("Exited (%d) %s ago", t.GetStatus().GetExit().GetCode(), units.HumanDuration(time.Since(t.GetStatus().GetSince().AsTime())))
-		}
-		found = append(found, container.Summary{
-			ID: id, Names: []string{"/" + taskName(e)}, Image: e.GetImage(), ImageID: t.GetStatus().GetImageDigest(), Created: t.GetMeta().GetCreatedAt().GetSeconds(),
-			Command: "", Ports: []container.PortSummary{}, Labels: labels, State: state, Status: words, Mounts: []container.MountPoint{},
-			NetworkSettings: &container.NetworkSettingsSummary{Networks: w.endpoints(e)},
-		})
+		points = append(points, point)
 	}
-	slices.SortFunc(found, func(a, b container.Summary) int { return int(b.Created - a.Created) })
-	return found, nil
+	return points
 }
 
 func (w *world) endpoints(e *warrenv1.TaskEntry) map[string]*network.EndpointSettings {
@@ -155,21 +127,21 @@ func (h *Handler) inspectContainer(r *http.Request) (any, error) {
 	w.limited = false // a task sees the containers of its own node completely
 	e := res.GetEntry()
 	t, c := e.GetTask(), w.taskToDocker(res.GetSpec()).ContainerSpec
-	state := containerState(t)
+	state, ofService := containerState(t), w.services[t.GetServiceId()].GetSpec().GetLabels()
 	to := container.InspectResponse{
-		ID: containerID(t.GetMeta().GetId()), Created: t.GetMeta().GetCreatedAt().AsTime().Format(time.RFC3339Nano), Name: "/" + taskName(e), Args: []string{},
+		ID: containerID(t.GetMeta().GetId()), Created: t.GetMeta().GetCreatedAt().AsTime().Format(time.RFC3339Nano), Name: "/" + containerName(t), Args: []string{},
 		Image: t.GetStatus().GetImageDigest(), RestartCount: int(max(t.GetStatus().GetAttempt(), 1)) - 1, Driver: "overlayfs", Platform: "linux", ExecIDs: []string{},
 		State: &container.State{
 			Status: state, Running: state == container.StateRunning, Pid: int(t.GetStatus().GetPid()), ExitCode: int(t.GetStatus().GetExit().GetCode()),
 			OOMKilled: t.GetStatus().GetExit().GetOomKilled(), Error: t.GetStatus().GetError(),
 			StartedAt: t.GetStatus().GetStartedAt().AsTime().Format(time.RFC3339Nano), FinishedAt: time.Time{}.Format(time.RFC3339Nano),
 		},
-		HostConfig: hostConfig(res.GetSpec()),
+		HostConfig: hostConfig(res.GetSpec(), ofService),
 		Config: &container.Config{
 			Hostname: t.GetMeta().GetId(), User: c.User, Tty: c.TTY, OpenStdin: c.OpenStdin, Env: c.Env, Cmd: c.Args, Entrypoint: c.Command, Image: e.GetImage(),
-			WorkingDir: c.Dir, Labels: w.labelsOf(e), StopSignal: c.StopSignal, Healthcheck: c.Healthcheck,
+			WorkingDir: c.Dir, Labels: containerLabels(t, c.Labels, ofService), StopSignal: c.StopSignal, Healthcheck: c.Healthcheck,
 		},
-		NetworkSettings: &container.NetworkSettings{Ports: network.PortMap{}, Networks: w.endpoints(e)}, Mounts: []container.MountPoint{},
+		NetworkSettings: &container.NetworkSettings{Ports: network.PortMap{}, Networks: w.endpoints(e)}, Mounts: mountPoints(t, res.GetSpec()),
 	}
 	if command := slices.Concat(c.Command, c.Args); len(command) > 0 {
 		to.Path, to.Args = command[0], command[1:]
@@ -177,30 +149,19 @@ func (h *Handler) inspectContainer(r *http.Request) (any, error) {
 	if at := t.GetStatus().GetExit().GetAt(); at != nil {
 		to.State.FinishedAt = at.AsTime().Format(time.RFC3339Nano)
 	}
-	switch t.GetStatus().GetHealth().GetState() {
-	case warrenv1.HealthState_HEALTH_STATE_STARTING:
-		to.State.Health = &container.Health{Status: container.Starting}
-	case warrenv1.HealthState_HEALTH_STATE_HEALTHY:
-		to.State.Health = &container.Health{Status: container.Healthy}
-	case warrenv1.HealthState_HEALTH_STATE_UNHEALTHY:
-		to.State.Health = &container.Health{Status: container.Unhealthy}
-	}
-	for _, m := range c.Mounts {
-		point := container.MountPoint{Type: m.Type, Source: m.Source, Destination: m.Target, RW: !m.ReadOnly}
-		if m.Type == mount.TypeVolume {
-			point.Name, point.Driver = m.Source, "local"
-		}
-		to.Mounts = append(to.Mounts, point)
+	if health, checked := healthStates[t.GetStatus().GetHealth().GetState()]; checked {
+		to.State.Health = &container.Health{Status: health}
 	}
 	return to, nil
 }
 
 // hostConfig returns the settings of a task's container that Docker keeps apart from those of its program.
-func hostConfig(t *warrenv1.TaskSpec) *container.HostConfig {
+// `ofService` contains the labels of the service.
+func hostConfig(t *warrenv1.TaskSpec, ofService map[string]string) *container.HostConfig {
 	c, limits := t.GetContainer(), t.GetLimits()
 	to := &container.HostConfig{
-		NetworkMode: "default", LogConfig: container.LogConfig{Type: "json-file", Config: map[string]string{}}, Init: new(c.GetInit()), ReadonlyRootfs: c.GetReadOnly(),
-		CapAdd: c.GetCapAdd(), CapDrop: c.GetCapDrop(), Sysctls: c.GetSysctls(),
+		NetworkMode: "default", LogConfig: container.LogConfig{Type: "json-file", Config: map[string]string{}}, ReadonlyRootfs: c.GetReadOnly(),
+		CapAdd: c.GetCapAdd(), CapDrop: c.GetCapDrop(), Sysctls: c.GetSysctls(), Init: initOf(t, ofService),
 		Resources: container.Resources{
 			NanoCPUs: limits.GetNanoCpus(), Memory: limits.GetMemoryBytes(), MemorySwap: limits.GetMemorySwapBytes(), MemoryReservation: t.GetReservations().GetMemoryBytes(),
 		},

@@ -3,6 +3,8 @@ package dockerapi
 import (
 	"encoding/json"
 	"net/http"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/events"
@@ -21,9 +23,10 @@ var eventTypes = map[warrenv1.EventObject]events.Type{
 	warrenv1.EventObject_EVENT_OBJECT_VOLUME:  events.VolumeEventType,
 }
 
-// taskActions contains the events of a container for the events of its task.
+// taskActions contains the events of a container for the events of its task. The event
+// die follows from the details: see containerEvents.
 var taskActions = map[string]events.Action{
-	"running": events.ActionStart, "complete": events.ActionDie, "failed": events.ActionDie, "shutdown": events.ActionDie,
+	"running": events.ActionStart, "child-killed": events.ActionOOM,
 	"healthy": events.ActionHealthStatusHealthy, "unhealthy": events.ActionHealthStatusUnhealthy,
 }
 
@@ -34,12 +37,12 @@ var updateStates = map[string]string{
 }
 
 func (h *Handler) streamEvents(w http.ResponseWriter, r *http.Request) {
-	f, err := readFilters(r, "config", "container", "daemon", "event", "image", "label", "network", "node", "plugin", "scope", "secret", "service", "type", "volume")
+	f, err := readFilters(r, slices.Concat(actorFilters, []string{"event", "image", "label", "scope", "type"})...)
 	if err != nil {
 		fail(w, err)
 		return
 	}
-	request := &warrenv1.WatchEventsRequest{}
+	request := &warrenv1.WatchEventsRequest{Details: true}
 	for name, to := range map[string]**timestamppb.Timestamp{"since": &request.Since, "until": &request.Until} {
 		if text := r.URL.Query().Get(name); text != "" {
 			at, err := unixTime(text)
@@ -78,8 +81,8 @@ func (h *Handler) streamEvents(w http.ResponseWriter, r *http.Request) {
 			if e.GetObject() == warrenv1.EventObject_EVENT_OBJECT_TASK && hidesNode(r.Context(), e.GetNodeId()) {
 				continue
 			}
-			if event, ok := toEvent(e); ok && f.event(&event) {
-				if encoder.Encode(event) != nil {
+			for _, event := range toEvents(e) {
+				if f.event(&event) && encoder.Encode(forVersion(event, minorOf(r.Context()))) != nil {
 					return
 				}
 			}
@@ -88,35 +91,50 @@ func (h *Handler) streamEvents(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// toEvent converts an event. It returns false for an event that Docker does not have.
-func toEvent(e *warrenv1.Event) (events.Message, bool) {
-	at := e.GetTime().AsTime()
+// forVersion adds the fields that the events of containers had before version 1.52. Programs that use
+// docker-py read them.
+func forVersion(e events.Message, minor int) any {
+	if minor >= 52 || e.Type != events.ContainerEventType {
+		return e
+	}
+	return struct {
+		Status events.Action `json:"status"`
+		ID     string        `json:"id"`
+		From   string        `json:"from"`
+		events.Message
+	}{e.Action, e.Actor.ID, e.Actor.Attributes["image"], e}
+}
+
+// toEvents returns Docker's events for an event of Warren. A leader of an earlier version sends no
+// details.
+func toEvents(e *warrenv1.Event) []events.Message {
+	at, details := e.GetTime().AsTime(), e.GetDetails()
+	name, _ := shownName(e.GetObjectName(), details.GetLabels())
 	to := events.Message{
-		Type: eventTypes[e.GetObject()], Scope: "swarm", Time: at.Unix(), TimeNano: at.UnixNano(),
-		Actor: events.Actor{ID: e.GetObjectId(), Attributes: map[string]string{"name": e.GetObjectName()}},
+		Type: eventTypes[e.GetObject()], Action: events.ActionUpdate, Scope: "swarm", Time: at.Unix(), TimeNano: at.UnixNano(),
+		Actor: events.Actor{ID: e.GetObjectId(), Attributes: map[string]string{"name": name}},
 	}
 	switch e.GetAction() {
 	case "created":
 		to.Action = events.ActionCreate
 	case "removed":
 		to.Action = events.ActionRemove
-	default:
-		to.Action = events.ActionUpdate
 	}
-	switch e.GetObject() {
-	case warrenv1.EventObject_EVENT_OBJECT_TASK:
-		action, known := taskActions[e.GetAction()]
-		to.Action, to.Scope, to.Actor.ID = action, "local", containerID(e.GetObjectId())
-		to.Actor.Attributes["com.docker.swarm.task.id"] = e.GetObjectId()
-		to.Actor.Attributes["com.docker.swarm.service.id"] = e.GetServiceId()
-		to.Actor.Attributes["com.docker.swarm.service.name"] = e.GetObjectName()[:max(strings.LastIndex(e.GetObjectName(), "."), 0)]
-		to.Actor.Attributes["com.docker.swarm.node.id"] = e.GetNodeId()
-		return to, known
-	case warrenv1.EventObject_EVENT_OBJECT_SERVICE:
+	switch to.Type {
+	case events.ContainerEventType:
+		return containerEvents(e, to)
+	case events.NetworkEventType, events.SecretEventType, events.ConfigEventType:
+		to.Actor.ID = objectID(string(to.Type), e.GetObjectName(), &warrenv1.Meta{CreatedAt: details.GetCreatedAt()})
+	case events.VolumeEventType:
+		to.Actor.ID, to.Scope = name, "local"
+		if to.Action == events.ActionRemove {
+			to.Action = events.ActionDestroy
+		}
+	case events.ServiceEventType:
 		if state := updateStates[e.GetAction()]; state != "" {
 			to.Actor.Attributes["updatestate.new"] = state
 		}
-	case warrenv1.EventObject_EVENT_OBJECT_NODE:
+	case events.NodeEventType:
 		switch e.GetAction() {
 		case "ready", "down", "unknown", "disconnected":
 			to.Actor.Attributes["state.new"] = e.GetAction()
@@ -128,19 +146,60 @@ func toEvent(e *warrenv1.Event) (events.Message, bool) {
 			to.Actor.Attributes["availability.new"] = "drain"
 		}
 	}
-	return to, true
+	return []events.Message{to}
 }
 
-// event reports whether an event meets the conditions. Those about an object apply to events of its
-// type.
-func (f filters) event(e *events.Message) bool {
-	if !f.has("type", string(e.Type)) || !f.has("event", string(e.Action)) || !f.has("scope", e.Scope) || !f.labels("label", e.Actor.Attributes) {
-		return false
+// containerEvents returns the events of a container for an event of its task. `base` has their type
+// and time. One event of a task can stand for several starts and exits of its program.
+func containerEvents(e *warrenv1.Event, base events.Message) (all []events.Message) {
+	details := e.GetDetails()
+	service, _, _ := strings.Cut(e.GetObjectName(), ".")
+	task := &warrenv1.Task{
+		Meta: &warrenv1.Meta{Id: e.GetObjectId()}, ServiceId: e.GetServiceId(), ServiceName: service,
+		NodeId: e.GetNodeId(), Slot: details.GetSlot(),
 	}
-	for _, kind := range eventTypes {
-		if len(f[string(kind)]) > 0 && (kind != e.Type || !f.prefix(string(kind), e.Actor.ID) && !f.has(string(kind), e.Actor.Attributes["name"])) {
-			return false
+	base.Scope, base.Actor.ID = "local", containerID(e.GetObjectId())
+	add := func(action events.Action) (attributes map[string]string) {
+		attributes = containerLabels(task, details.GetContainerLabels(), details.GetLabels())
+		attributes["name"], attributes["image"] = containerName(task), details.GetImage()
+		if details == nil {
+			attributes["name"] = e.GetObjectName() + "." + e.GetObjectId()
 		}
+		base.Action, base.Actor.Attributes = action, attributes
+		all = append(all, base)
+		return attributes
 	}
-	return true
+	for _, ended := range details.GetEnded() {
+		if ended.GetStartedAt() != nil {
+			add(events.ActionStart)
+		}
+		if ended.GetOomKilled() {
+			add(events.ActionOOM)
+		}
+		add(events.ActionDie)["exitCode"] = strconv.FormatUint(uint64(ended.GetCode()), 10)
+	}
+	if action, known := taskActions[e.GetAction()]; known {
+		add(action)
+	}
+	if details == nil && slices.Contains([]string{"restarted", "complete", "failed", "shutdown"}, e.GetAction()) {
+		add(events.ActionDie)
+	}
+	return all
+}
+
+// actorFilters contains the filters that select events by the beginning of an id or a name. As in
+// Docker, they apply to events of all types: service=web also selects the containers of web.
+var actorFilters = []string{"config", "container", "daemon", "network", "node", "plugin", "secret", "service", "volume"}
+
+// event reports whether an event meets the conditions (moby: daemon/events/filter.go).
+func (f filters) event(e *events.Message) bool {
+	attributes := e.Actor.Attributes
+	kind, _, _ := strings.Cut(string(e.Action), ":") // health_status selects "health_status: healthy"
+	usesImage := func(wanted string) bool {
+		image := attributes["image"]
+		return image != "" && (isImage(wanted, image) || isRepository(wanted, image))
+	}
+	return f.has("type", string(e.Type)) && f.has("event", string(e.Action), kind) && f.has("scope", e.Scope) &&
+		f.labels("label", attributes) && f.any("image", usesImage) &&
+		!slices.ContainsFunc(actorFilters, func(key string) bool { return !f.prefix(key, e.Actor.ID, attributes["name"]) })
 }

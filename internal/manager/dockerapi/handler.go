@@ -226,7 +226,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	switch {
-	case minor < minMinor:
+	case minor < minMinor && !h.refuses(r): // Podman and buildah load images with version 1.22
 		fail(w, problem(http.StatusBadRequest, "client version 1.%d is too old. Minimum supported API version is %s, please upgrade your client to a newer version", minor, minVersion))
 	case minor > maxMinor:
 		fail(w, problem(http.StatusBadRequest, "client version 1.%d is too new. Maximum supported API version is %s", minor, MaxVersion))
@@ -349,8 +349,8 @@ func statusOf(err error) int {
 
 func forbidden(err error) bool { return statusOf(err) == http.StatusForbidden }
 
-// fail sends an error in Docker's format.
-func fail(w http.ResponseWriter, err error) {
+// messageOf returns the text of an error for Docker's clients.
+func messageOf(err error) string {
 	text := err.Error()
 	if called := new(connect.Error); errors.As(err, &called) {
 		text = called.Message()
@@ -358,9 +358,14 @@ func fail(w http.ResponseWriter, err error) {
 			text = "rpc error: code = Unknown desc = update out of sequence: " + text
 		}
 	}
+	return text
+}
+
+// fail sends an error in Docker's format.
+func fail(w http.ResponseWriter, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(statusOf(err))
-	_ = json.NewEncoder(w).Encode(map[string]string{"message": text})
+	_ = json.NewEncoder(w).Encode(map[string]string{"message": messageOf(err)})
 }
 
 // flag reads a parameter as Docker does: everything but these words means yes.

@@ -1,13 +1,18 @@
 package dockerapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"math"
 	"net/http"
+	"slices"
 	"strings"
+	"time"
 
 	"connectrpc.com/connect/v2"
+	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/image"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/opencontainers/go-digest"
@@ -114,7 +119,70 @@ func (h *Handler) inspectImage(r *http.Request) (any, error) {
 	return nil, problem(http.StatusNotFound, "No such image: %s", name)
 }
 
-func (h *Handler) listImages(r *http.Request) (any, error) { return h.images(r.Context()) }
+// listImages returns the images that tasks use. They all have a tag, and the managers do not know their
+// labels.
+func (h *Handler) listImages(r *http.Request) (any, error) {
+	f, err := readFilters(r, "before", "dangling", "label", "reference", "since", "until")
+	if err := cmp.Or(err, f.check("dangling", booleans...)); err != nil {
+		return nil, err
+	}
+	images, err := h.images(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	after, before, err := f.imageAges(images)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(images, func(i *image.Summary) bool {
+		matches := func(pattern string) bool {
+			return slices.ContainsFunc(slices.Concat(i.RepoTags, i.RepoDigests), func(name string) bool {
+				ref, err := reference.ParseNormalizedNamed(name)
+				if err != nil {
+					return false
+				}
+				matched, _ := reference.FamiliarMatch(pattern, ref) // an invalid pattern matches nothing
+				return matched
+			})
+		}
+		return i.Created <= after || i.Created >= before || !f.is("dangling", false) || !f.labels("label", i.Labels) || !f.any("reference", matches)
+	}), nil
+}
+
+// imageAges returns the times, in Unix seconds, between which the filters before, since and until accept
+// an image.
+func (f filters) imageAges(images []*image.Summary) (after, before int64, err error) {
+	after, before = math.MinInt64, math.MaxInt64
+	for _, key := range []string{"before", "since"} {
+		for _, name := range f[key] {
+			i := slices.IndexFunc(images, func(i *image.Summary) bool { return isImage(name, i.RepoTags[0]+"@"+i.ID) })
+			switch {
+			case i < 0:
+				return 0, 0, problem(http.StatusNotFound, "No such image: %s", name)
+			case key == "before":
+				before = min(before, images[i].Created)
+			default:
+				after = max(after, images[i].Created)
+			}
+		}
+	}
+	for _, text := range f["until"] {
+		at, err := unixTime(text)
+		if age, invalid := time.ParseDuration(text); invalid == nil {
+			at, err = time.Now().Add(-age), nil
+		}
+		for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", time.DateOnly} {
+			if err != nil {
+				at, err = time.ParseInLocation(layout, text, time.Local)
+			}
+		}
+		if err != nil {
+			return 0, 0, problem(http.StatusBadRequest, "invalid filter 'until=%s': use an age such as 24h, or a date such as 2026-01-31", text)
+		}
+		before = min(before, at.Unix())
+	}
+	return after, before, nil
+}
 
 // images returns the images that tasks use.
 func (h *Handler) images(ctx context.Context) ([]*image.Summary, error) {

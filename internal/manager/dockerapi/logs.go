@@ -4,10 +4,12 @@ import (
 	"encoding/binary"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -84,12 +86,25 @@ func (h *Handler) streamLogs(w http.ResponseWriter, r *http.Request, request *wa
 	w.Header().Set("Content-Type", kind)
 	w.WriteHeader(http.StatusOK)
 	tasks := map[string]string{}
+	var missing []string // why the logs are incomplete
 	for message, err := range messages {
 		if err != nil {
-			return
+			missing = append(missing, messageOf(err))
+			break
+		}
+		lines := message.GetLines()
+		if len(lines) > 0 && selection.GetFollow() {
+			missing = nil // the node is back
+		}
+		if notice := message.GetNotice(); notice != "" {
+			if line := h.noticeLine(r, request, notice); line != nil {
+				lines = append(lines, line)
+			} else if !slices.Contains(missing, notice) {
+				missing = append(missing, notice)
+			}
 		}
 		var out []byte
-		for _, line := range message.GetLines() {
+		for _, line := range lines {
 			details, found := h.detailsOf(r, line, tasks)
 			if streams[line.GetStream()] && found {
 				out = appendLine(out, r, line, terminal, details)
@@ -100,6 +115,47 @@ func (h *Handler) streamLogs(w http.ResponseWriter, r *http.Request, request *wa
 		}
 		_ = http.NewResponseController(w).Flush()
 	}
+	if len(missing) > 0 {
+		_, _ = w.Write(incompleteLogs(missing, terminal)) // the client has gone
+	}
+}
+
+// noticeLine returns a notice as a line of standard error, or nil if the notice must wait for the end of
+// the stream. Docker's format has only warnings that end the stream, so `docker service logs --follow`
+// would never show one. This command asks for details, and accepts only lines of an existing task.
+// Programs that collect the logs of containers do not get such lines, because they would store them.
+func (h *Handler) noticeLine(r *http.Request, request *warrenv1.StreamLogsRequest, notice string) *warrenv1.LogLine {
+	if !request.GetSelection().GetFollow() || !flag(r, "details") || strings.HasPrefix(r.URL.Path, "/containers/") {
+		return nil
+	}
+	task := request.GetTask()
+	if task == "" {
+		res, _ := h.calls.tasks.ListTasks(r.Context(), &warrenv1.ListTasksRequest{Service: request.GetService()})
+		for _, e := range res.GetTasks() {
+			if e.GetNodeHostname() != "" && (task == "" || e.GetNodeDown()) {
+				task = e.GetTask().GetMeta().GetId()
+			}
+		}
+	}
+	if task == "" {
+		return nil
+	}
+	return &warrenv1.LogLine{
+		TaskId: task, Time: timestamppb.Now(), Stream: warrenv1.OutputStream_OUTPUT_STREAM_STDERR, Line: []byte("warren: warning: " + notice),
+	}
+}
+
+// incompleteLogs returns the end of a stream from which lines are missing. It has the words of Swarm, and
+// belongs to the stream for errors of the daemon, so `docker` fails after it has printed all lines.
+func incompleteLogs(reasons []string, terminal bool) []byte {
+	text := "Error grabbing logs: rpc error: code = Unknown desc = warning: incomplete log stream. " +
+		"some logs could not be retrieved for the following reasons: " + strings.Join(reasons, "; ") + "\n"
+	if terminal {
+		return []byte(text)
+	}
+	header := appendHeader(nil, true, len(text))
+	header[0] = byte(stdcopy.Systemerr)
+	return append(header, text...)
 }
 
 func logSelection(r *http.Request) (*warrenv1.LogSelection, error) {

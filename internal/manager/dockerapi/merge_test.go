@@ -155,7 +155,7 @@ func TestContainerShowsItsLimits(t *testing.T) {
 	got := hostConfig(&warrenv1.TaskSpec{
 		Container: &warrenv1.ContainerSpec{Init: true, CapAdd: []string{"CAP_NET_ADMIN"}, Sysctls: map[string]string{"net.core.somaxconn": "9"}},
 		Limits:    &warrenv1.Resources{MemoryBytes: 10 << 20, Pids: 5},
-	})
+	}, nil)
 	if !*got.Init || !slices.Equal(got.CapAdd, []string{"CAP_NET_ADMIN"}) || got.Sysctls["net.core.somaxconn"] != "9" || got.Memory != 10<<20 || got.MemorySwap != 20<<20 || *got.PidsLimit != 5 {
 		t.Errorf("got %+v", got)
 	}

@@ -1,16 +1,19 @@
 package dockerapi
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -30,7 +33,9 @@ const overlay = "overlay"
 
 func (h *Handler) listNetworks(r *http.Request) (any, error) {
 	f, err := readFilters(r, "dangling", "driver", "id", "label", "name", "scope", "type")
-	if err != nil {
+	hasName, invalid := f.pattern("name")
+	hasID, invalidID := f.pattern("id")
+	if err := cmp.Or(err, invalid, invalidID, f.check("dangling", booleans...), f.check("type", "builtin", "custom")); err != nil {
 		return nil, err
 	}
 	all, err := h.allNetworks(r.Context())
@@ -38,7 +43,10 @@ func (h *Handler) listNetworks(r *http.Request) (any, error) {
 		var res *warrenv1.GetStackResponse
 		res, err = h.stack(r.Context(), stack)
 		for _, spec := range res.GetDeploy().GetSpec().GetNetworks() {
-			all = append(all, toNetwork(&warrenv1.Network{Spec: spec}))
+			used := slices.ContainsFunc(res.GetEntry().GetServices(), func(e *warrenv1.ServiceEntry) bool {
+				return slices.Contains(slices.Collect(specs.Networks(e.GetService().GetSpec())), spec.GetName())
+			})
+			all = append(all, listedNetwork{toNetwork(&warrenv1.Network{Spec: spec}), !used})
 		}
 	}
 	if err != nil {
@@ -50,28 +58,35 @@ func (h *Handler) listNetworks(r *http.Request) (any, error) {
 		if n.Scope == "local" || n.Ingress {
 			kind = "builtin"
 		}
-		if f.contains("name", n.Name) && f.contains("id", n.ID) && f.labels("label", n.Labels) && f.has("driver", n.Driver) && f.has("scope", n.Scope) && f.has("type", kind) {
-			networks = append(networks, n)
+		if hasName(n.Name) && hasID(n.ID) && f.labels("label", n.Labels) && f.has("driver", n.Driver) &&
+			f.has("scope", n.Scope) && f.has("type", kind) && f.is("dangling", n.dangling) {
+			networks = append(networks, n.Network)
 		}
 	}
 	return networks, nil
 }
 
+type listedNetwork struct {
+	network.Network
+	dangling bool // users can remove the network: no service uses it, and it is not predefined
+}
+
 // allNetworks returns the networks of the cluster, and the predefined ones.
-func (h *Handler) allNetworks(ctx context.Context) ([]network.Network, error) {
+func (h *Handler) allNetworks(ctx context.Context) ([]listedNetwork, error) {
 	entries, err := rpc.All(ctx, h.calls.networks.ListNetworks, func(token string) *warrenv1.ListNetworksRequest {
 		return &warrenv1.ListNetworksRequest{PageToken: token}
 	}, (*warrenv1.ListNetworksResponse).GetNetworks)
 	if err != nil {
 		return nil, err
 	}
-	var all []network.Network
+	var all []listedNetwork
 	for _, e := range entries {
-		all = append(all, toNetwork(e.GetNetwork()))
+		n := toNetwork(e.GetNetwork())
+		all = append(all, listedNetwork{n, e.GetServiceCount() == 0 && n.Name != network.NetworkDefault})
 	}
 	for _, n := range predefined {
 		n.ID = objectID("network", n.Name, nil)
-		all = append(all, complete(n))
+		all = append(all, listedNetwork{Network: complete(n)})
 	}
 	return all, nil
 }
@@ -109,9 +124,10 @@ func (h *Handler) network(ctx context.Context, ref string) (network.Network, err
 	}
 	var known []named[network.Network]
 	for _, n := range all {
-		known = append(known, named[network.Network]{n.ID, strings.ToLower(n.Name), n})
+		known = append(known, named[network.Network]{n.ID, strings.ToLower(n.Name), n.Network})
 	}
-	return find("network", strings.ToLower(ref), known)
+	found, err := find("network", strings.ToLower(ref), known)
+	return found, spelled(err, "network", ref)
 }
 
 func (h *Handler) inspectNetwork(r *http.Request) (any, error) {
@@ -146,7 +162,7 @@ func (h *Handler) containersOn(ctx context.Context, name string) (map[string]net
 		node := nodeOf(ctx)
 		if endpoint := w.endpoints(e)[name]; endpoint != nil && containerState(t) == container.StateRunning && (node == "" || node == t.GetNodeId()) {
 			id := containerID(t.GetMeta().GetId())
-			all[id] = network.EndpointResource{Name: taskName(e), EndpointID: id, IPv4Address: netip.PrefixFrom(endpoint.IPAddress, endpoint.IPPrefixLen)}
+			all[id] = network.EndpointResource{Name: containerName(t), EndpointID: id, IPv4Address: netip.PrefixFrom(endpoint.IPAddress, endpoint.IPPrefixLen)}
 			if endpoint.GlobalIPv6Address.IsValid() {
 				resource := all[id]
 				resource.IPv6Address = netip.PrefixFrom(endpoint.GlobalIPv6Address, endpoint.GlobalIPv6PrefixLen)
@@ -174,13 +190,16 @@ func (h *Handler) createNetwork(r *http.Request) (any, error) {
 	}
 	spec := &warrenv1.NetworkSpec{}
 	spec.Name, spec.Labels = storedName(given.Name, given.Labels)
-	answer := network.CreateResponse{}
+	var answer network.CreateResponse
+	var warnings []string
 	if stack := stackOf(given.Labels); stack != "" {
 		if _, err := h.network(r.Context(), given.Name); err == nil {
 			return nil, problem(http.StatusConflict, "network with name %s already exists", given.Name)
 		}
-		if _, err := h.deployPart(r.Context(), stack, &warrenv1.DeployStackRequest{Spec: &warrenv1.StackSpec{Networks: []*warrenv1.NetworkSpec{spec}}}); err != nil {
-			return nil, err
+		var err error
+		part := &warrenv1.DeployStackRequest{Spec: &warrenv1.StackSpec{Networks: []*warrenv1.NetworkSpec{spec}}}
+		if warnings, err = h.deployPart(r.Context(), stack, part); err != nil {
+			return nil, spelled(err, "network", given.Name)
 		}
 		n, err := h.network(r.Context(), given.Name)
 		if answer.ID = n.ID; err != nil && !forbidden(err) {
@@ -195,19 +214,20 @@ func (h *Handler) createNetwork(r *http.Request) (any, error) {
 		}
 		res, err := h.calls.networks.CreateNetwork(r.Context(), &warrenv1.CreateNetworkRequest{Spec: spec})
 		if err != nil {
-			return nil, err
+			return nil, spelled(err, "network", given.Name)
 		}
 		answer.ID = objectID("network", spec.GetName(), res.GetNetwork().GetMeta())
 	}
 	if given.IPAM != nil && len(given.IPAM.Config) > 0 {
-		answer.Warning = "the addresses in IPAM were ignored: all networks use the cluster's address ranges"
+		warnings = append(warnings, "the addresses in IPAM were ignored: all networks use the cluster's address ranges")
 	}
 	if given.EnableIPv6 != nil && *given.EnableIPv6 {
 		res, err := h.calls.cluster.GetCluster(r.Context(), &warrenv1.GetClusterRequest{})
 		if err == nil && res.GetCluster().GetSpec().GetNetwork().GetIpv6Range() == "" {
-			answer.Warning = "networks have only IPv4, because the cluster has no IPv6 range: add it with `warrenctl cluster update --ipv6-range auto`"
+			warnings = append(warnings, "networks have only IPv4, because the cluster has no IPv6 range: add it with `warrenctl cluster update --ipv6-range auto`")
 		}
 	}
+	answer.Warning = strings.Join(warnings, "; ")
 	return created{answer}, nil
 }
 
@@ -240,7 +260,7 @@ func (n *names) networkName(ref string) (string, error) {
 		return strings.ToLower(ref), nil // the change is refused if the stack may not use this network
 	}
 	found, err := find("network", strings.ToLower(ref), n.networks)
-	return found.GetSpec().GetName(), err
+	return found.GetSpec().GetName(), spelled(err, "network", ref)
 }
 
 // readNames reads the names and ids of all objects that specs refer to. Users who may only use some

@@ -84,7 +84,8 @@ func (h *Handler) allNodes(ctx context.Context) ([]swarm.Node, error) {
 
 func (h *Handler) listNodes(r *http.Request) (any, error) {
 	f, err := readFilters(r, "name", "id", "label", "role", "membership", "node.label")
-	if err != nil {
+	f.lower("role", "membership")
+	if err := cmp.Or(err, f.check("role", "manager", "worker"), f.check("membership", "accepted", "pending")); err != nil {
 		return nil, err
 	}
 	all, err := h.allNodes(r.Context())

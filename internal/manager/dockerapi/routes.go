@@ -88,6 +88,12 @@ func (h *Handler) routes() {
 	}
 }
 
+// refuses reports whether a request is among the refused ones.
+func (h *Handler) refuses(r *http.Request) bool {
+	_, pattern := h.mux.Handler(r)
+	return refused[pattern] != ""
+}
+
 // notProvided returns the error of a request that Warren does not know.
 func notProvided(r *http.Request) error {
 	return problem(http.StatusNotFound, "page not found: Warren does not provide %s %s of Docker's API", r.Method, r.URL.Path)
@@ -101,9 +107,15 @@ var refused = map[string]string{
 	"POST /swarm/update":      "change the cluster with `warrenctl cluster update`",
 	"POST /swarm/unlock":      "unlock a manager with `warrenctl cluster unlock`",
 	"POST /containers/create": "Warren runs services, not single containers: use `warrenctl run` or `docker service create`",
-	"POST /build":             "Warren does not build images: build with Docker on your own machine, and push the image to a registry",
-	"POST /commit":            "Warren does not create images from containers: build an image and push it to a registry",
+	"POST /build":             "Warren does not build images: " + buildAndPush,
+	"POST /session":           "Warren does not build images: " + buildAndPush,
+	"POST /grpc":              "Warren does not build images: " + buildAndPush,
+	"POST /commit":            "Warren does not create images from containers: " + buildAndPush,
 	"GET /images/search":      "Warren does not search for images: use the registry's own page",
-	"POST /images/create":     "the nodes pull the images of their tasks themselves",
-	"POST /images/load":       "the nodes pull the images of their tasks from a registry: push the image there",
+	"GET /images/get":         "Warren does not save images through Docker's API: pull a pushed image from a manager, which is also a registry",
+	"POST /images/create":     "the nodes pull the images of their tasks themselves; send your own images with `warrenctl image push IMAGE`",
+	"POST /images/load":       "Warren does not load images through Docker's API: send the file with `warrenctl image push --file FILE IMAGE`",
+	"POST /images/{name...}":  "Warren does not tag or push images through Docker's API: " + buildAndPush,
 }
+
+const buildAndPush = "build the image with Docker or Podman on your own machine, and send it with `warrenctl image push IMAGE`"

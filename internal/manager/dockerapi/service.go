@@ -22,7 +22,7 @@ import (
 
 func (h *Handler) listServices(r *http.Request) (any, error) {
 	f, err := readFilters(r, "name", "id", "label", "mode", "runtime")
-	if err != nil {
+	if err := cmp.Or(err, f.check("mode", "replicated", "global", "replicated-job", "global-job")); err != nil {
 		return nil, err
 	}
 	entries, err := h.allServices(r.Context())
@@ -40,7 +40,7 @@ func (h *Handler) listServices(r *http.Request) (any, error) {
 	}
 	services := make([]swarm.Service, 0, len(entries))
 	for _, e := range entries {
-		name, labels := shownName(e.GetService().GetSpec().GetName(), e.GetService().GetSpec().GetLabels())
+		name, labels := shownService(e.GetService().GetSpec())
 		if e.GetService().GetRemoving() || !f.prefix("name", name) || !f.prefix("id", e.GetService().GetMeta().GetId()) || !f.labels("label", labels) || !f.has("runtime", "container") {
 			continue
 		}
@@ -189,7 +189,7 @@ func (h *Handler) service(ctx context.Context, ref string) (*warrenv1.Service, e
 	if res.GetEntry().GetService().GetRemoving() {
 		err = problem(http.StatusNotFound, "service %s not found", ref)
 	}
-	return res.GetEntry().GetService(), err
+	return res.GetEntry().GetService(), spelled(err, "service", ref)
 }
 
 // previousSpec returns the spec before the last update. It is nil if there was no update, or if the
@@ -247,7 +247,7 @@ func (h *Handler) createService(r *http.Request) (any, error) {
 		return err
 	})
 	if err != nil {
-		return nil, err
+		return nil, spelled(err, "service", given.Name)
 	}
 	answer.Warnings = append(answer.Warnings, warnings...)
 	return created{answer}, nil
@@ -261,8 +261,8 @@ func (h *Handler) updateService(r *http.Request) (any, error) {
 	switch rollback := r.URL.Query().Get("rollback"); rollback {
 	case "", "none":
 	case "previous":
-		_, err := h.calls.services.RollBackService(r.Context(), &warrenv1.RollBackServiceRequest{Ref: strings.ToLower(r.PathValue("id")), Version: version})
-		return swarm.ServiceUpdateResponse{}, err
+		res, err := h.calls.services.RollBackService(r.Context(), &warrenv1.RollBackServiceRequest{Ref: strings.ToLower(r.PathValue("id")), Version: version})
+		return swarm.ServiceUpdateResponse{Warnings: res.GetWarnings()}, spelled(err, "service", r.PathValue("id"))
 	default:
 		return nil, problem(http.StatusBadRequest, "unrecognized rollback option %s", rollback)
 	}
@@ -369,7 +369,7 @@ func (h *Handler) deleteService(r *http.Request) (any, error) {
 	if err == nil {
 		h.endStack(r.Context(), stackOf(res.GetService().GetSpec().GetLabels()))
 	}
-	return nil, err
+	return nil, spelled(err, "service", r.PathValue("id"))
 }
 
 // afterRemovals repeats a call that has failed, if services are being removed: it may have failed because

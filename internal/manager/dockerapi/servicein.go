@@ -3,6 +3,7 @@ package dockerapi
 import (
 	"cmp"
 	"io/fs"
+	"maps"
 	"net/http"
 	"strconv"
 	"strings"
@@ -38,6 +39,10 @@ func (n *names) fromDocker(s *swarm.ServiceSpec) (*warrenv1.ServiceSpec, error) 
 	}
 	to := &warrenv1.ServiceSpec{Task: task}
 	to.Name, to.Labels = storedName(s.Name, s.Labels)
+	if set := from.ContainerSpec.Init; set != nil && !*set {
+		to.Labels = maps.Clone(orEmpty(to.GetLabels()))
+		to.Labels[specs.NoInitLabel] = "true"
+	}
 	if to.Update, err = updateFromDocker(s.UpdateConfig); err != nil {
 		return nil, err
 	}

@@ -41,7 +41,7 @@ func idOf[T any](all []named[T], name string) string {
 
 // toDocker converts the spec of a service. What Docker's format cannot express is left out.
 func (n *names) toDocker(s *warrenv1.ServiceSpec) swarm.ServiceSpec {
-	name, labels := shownName(s.GetName(), s.GetLabels())
+	name, labels := shownService(s)
 	to := swarm.ServiceSpec{
 		Annotations:    swarm.Annotations{Name: name, Labels: labels},
 		TaskTemplate:   n.taskToDocker(s.GetTask()),
@@ -49,6 +49,7 @@ func (n *names) toDocker(s *warrenv1.ServiceSpec) swarm.ServiceSpec {
 		RollbackConfig: updateToDocker(s.GetRollback()),
 		EndpointSpec:   &swarm.EndpointSpec{Mode: swarm.ResolutionModeVIP, Ports: portsToDocker(s)},
 	}
+	to.TaskTemplate.ContainerSpec.Init = initOf(s.GetTask(), s.GetLabels())
 	if s.GetEndpoint().GetMode() == warrenv1.EndpointMode_ENDPOINT_MODE_DNSRR {
 		to.EndpointSpec.Mode = swarm.ResolutionModeDNSRR
 	}
@@ -96,10 +97,7 @@ func (n *names) taskToDocker(t *warrenv1.TaskSpec) swarm.TaskSpec {
 		Image: c.GetImage(), Labels: c.GetLabels(), Command: c.GetCommand(), Args: c.GetArgs(), Hostname: c.GetHostname(), Env: c.GetEnv(), Dir: c.GetWorkdir(),
 		User: c.GetUser(), Groups: c.GetGroups(), StopSignal: c.GetStopSignal(), TTY: c.GetTty(), OpenStdin: c.GetStdin(), ReadOnly: c.GetReadOnly(),
 		Isolation: container.IsolationDefault, Sysctls: c.GetSysctls(), CapabilityAdd: c.GetCapAdd(), CapabilityDrop: c.GetCapDrop(),
-		Healthcheck: healthToDocker(t.GetHealth()),
-	}
-	if c.GetInit() {
-		spec.Init = new(true)
+		Healthcheck: healthToDocker(t.GetHealth()), Init: initOf(t, nil),
 	}
 	if d := c.GetStopGracePeriod(); d != nil {
 		spec.StopGracePeriod = new(d.AsDuration())

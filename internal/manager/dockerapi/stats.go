@@ -37,7 +37,7 @@ func (h *Handler) streamStats(w http.ResponseWriter, r *http.Request) {
 	_ = http.NewResponseController(w).Flush()
 	encoder := json.NewEncoder(w)
 	once := r.URL.Query().Has("stream") && !flag(r, "stream")
-	sample := container.StatsResponse{ID: containerID(task.GetMeta().GetId()), Name: "/" + taskName(res.GetEntry()), OSType: "linux"}
+	sample := container.StatsResponse{ID: containerID(task.GetMeta().GetId()), Name: "/" + containerName(task), OSType: "linux"}
 	for message, err := range messages {
 		if err != nil || message.GetGone() {
 			return

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -82,9 +83,21 @@ func (h *Handler) info(r *http.Request) (any, error) {
 	for _, m := range cluster.GetManagers() {
 		to.Swarm.RemoteManagers = append(to.Swarm.RemoteManagers, swarm.Peer{NodeID: m.GetId(), Addr: m.GetAddr()})
 	}
+	to.Warnings = append(to.Warnings, clusterWarnings(cluster)...)
 	to.Swarm.NodeID = cmp.Or(to.Swarm.NodeID, to.ID) // a manager without an agent
 	to.Swarm.Cluster = new(h.clusterInfo(cluster.GetCluster()))
 	return to, nil
+}
+
+// clusterWarnings returns the warnings that `docker info` prints.
+func clusterWarnings(c *warrenv1.GetClusterResponse) (warnings []string) {
+	if c != nil && !slices.ContainsFunc(c.GetManagers(), (*warrenv1.Manager).GetLeader) {
+		warnings = append(warnings, "WARNING: the cluster has no leader: answers may be outdated, and changes fail")
+	}
+	for _, notice := range c.GetNotices() {
+		warnings = append(warnings, "WARNING: "+notice)
+	}
+	return warnings
 }
 
 // plugins returns the drivers that every node has.

@@ -1,6 +1,7 @@
 package dockerapi
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/netip"
@@ -29,6 +30,12 @@ var taskStates = map[warrenv1.TaskState]swarm.TaskState{
 	warrenv1.TaskState_TASK_STATE_SHUTDOWN:  swarm.TaskStateShutdown,
 	warrenv1.TaskState_TASK_STATE_REJECTED:  swarm.TaskStateRejected,
 	warrenv1.TaskState_TASK_STATE_LOST:      swarm.TaskStateOrphaned,
+}
+
+// allTaskStates contains the states that Docker has.
+var allTaskStates = []string{
+	"new", "allocated", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running",
+	"complete", "shutdown", "failed", "rejected", "remove", "orphaned",
 }
 
 var desiredStates = map[warrenv1.DesiredState]swarm.TaskState{
@@ -154,7 +161,8 @@ func (w *world) networkNames(service string) []string {
 
 func (h *Handler) listTasks(r *http.Request) (any, error) {
 	f, err := readFilters(r, "name", "id", "label", "service", "node", "desired-state", "_up-to-date", "runtime")
-	if err != nil {
+	f.lower("name", "desired-state")
+	if err := cmp.Or(err, f.check("desired-state", allTaskStates...)); err != nil {
 		return nil, err
 	}
 	w, err := h.world(r.Context())
@@ -168,9 +176,10 @@ func (h *Handler) listTasks(r *http.Request) (any, error) {
 	entries = slices.DeleteFunc(entries, func(e *warrenv1.TaskEntry) bool {
 		t := e.GetTask()
 		service := w.services[t.GetServiceId()]
-		return !f.prefix("name", taskName(e)) || !f.prefix("id", t.GetMeta().GetId()) || !f.prefix("node", t.GetNodeId(), e.GetNodeHostname()) ||
-			!f.has("desired-state", string(w.desiredState(t))) ||
-			!f.labels("label", service.GetSpec().GetTask().GetContainer().GetLabels()) ||
+		return !f.prefix("name", containerName(t)) || !f.prefix("id", t.GetMeta().GetId()) ||
+			!f.prefix("node", t.GetNodeId()) && !f.has("node", e.GetNodeHostname()) ||
+			!f.has("desired-state", string(w.desiredState(t))) || !f.has("runtime", string(swarm.RuntimeContainer)) ||
+			!f.labels("label", service.GetSpec().GetLabels()) && !f.labels("label", service.GetSpec().GetTask().GetContainer().GetLabels()) ||
 			len(f["_up-to-date"]) > 0 && t.GetRevision() != service.GetRevision()
 	})
 	tasks := make([]swarm.Task, len(entries)) // of the right size, because tasks are large and programs poll this list
@@ -196,7 +205,7 @@ func (h *Handler) allTasks(ctx context.Context, w *world, f filters) ([]*warrenv
 		for _, wanted := range f["service"] {
 			id, err := find("service", strings.ToLower(wanted), known)
 			if err != nil {
-				return nil, err
+				return nil, spelled(err, "service", wanted)
 			}
 			refs = append(refs, id)
 		}

@@ -1,6 +1,7 @@
 package dockerapi
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -31,7 +32,8 @@ func toVolume(ctx context.Context, e *warrenv1.VolumeEntry) volume.Volume {
 
 func (h *Handler) listVolumes(r *http.Request) (any, error) {
 	f, err := readFilters(r, "dangling", "driver", "label", "name")
-	if err != nil {
+	hasName, invalid := f.pattern("name")
+	if err := cmp.Or(err, invalid, f.check("dangling", booleans...)); err != nil {
 		return nil, err
 	}
 	entries, err := rpc.All(r.Context(), h.calls.volumes.ListVolumes, func(token string) *warrenv1.ListVolumesRequest {
@@ -42,11 +44,8 @@ func (h *Handler) listVolumes(r *http.Request) (any, error) {
 	}
 	answer := volume.ListResponse{Volumes: []volume.Volume{}}
 	for _, e := range entries {
-		unused := "false"
-		if len(e.GetServices()) == 0 {
-			unused = "true"
-		}
-		if v := toVolume(r.Context(), e); f.contains("name", v.Name) && f.labels("label", v.Labels) && f.has("driver", v.Driver) && f.has("dangling", unused, map[string]string{"true": "1", "false": "0"}[unused]) {
+		v := toVolume(r.Context(), e)
+		if hasName(v.Name) && f.labels("label", v.Labels) && f.has("driver", v.Driver) && f.is("dangling", len(e.GetServices()) == 0) {
 			answer.Volumes = append(answer.Volumes, v)
 		}
 	}
