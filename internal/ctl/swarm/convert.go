@@ -10,18 +10,23 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/cuemby/warren/internal/composefile"
+	"github.com/compose-spec/compose-go/v2/types"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/network"
+	docker "github.com/moby/moby/api/types/swarm"
+
 	"github.com/cuemby/warren/internal/logdriver"
+	"github.com/cuemby/warren/internal/specs"
 )
 
 // File returns the Compose file of a stack, which `warrenctl stack deploy` accepts. It also returns
 // a note for each setting of the stack that the file cannot have; comments in the file repeat them.
 func (s *Swarm) File(stack string) (text []byte, notes []string, err error) {
 	c := &conversion{
-		Swarm: s, stack: stack, keys: map[string]string{},
-		file: &composeFile{
-			Services: map[string]*composeService{}, Networks: map[string]*composeObject{}, Volumes: map[string]*composeObject{},
-			Secrets: map[string]*composeObject{}, Configs: map[string]*composeObject{},
+		Swarm: s, stack: stack, keys: map[string]string{}, hosts: map[string][]string{},
+		file: types.Config{
+			Services: types.Services{}, Networks: types.Networks{}, Volumes: types.Volumes{}, Secrets: types.Secrets{}, Configs: types.Configs{},
 		},
 	}
 	for _, svc := range s.services {
@@ -34,15 +39,16 @@ func (s *Swarm) File(stack string) (text []byte, notes []string, err error) {
 		}
 		c.service(svc.Spec)
 	}
-	text, err = c.file.encode(c.notes)
+	text, err = c.encode()
 	return text, c.notes, err
 }
 
 type conversion struct {
 	*Swarm
 	stack string
-	file  *composeFile
-	keys  map[string]string // by kind and full name: see key
+	file  types.Config
+	hosts map[string][]string // the extra_hosts of each service, in their order
+	keys  map[string]string   // by kind and full name: see key
 	notes []string
 }
 
@@ -85,30 +91,43 @@ func (c *conversion) key(kind, full string, external bool) (key, name string) {
 }
 
 // service adds a service to the file.
-func (c *conversion) service(spec serviceSpec) {
+func (c *conversion) service(spec docker.ServiceSpec) {
 	from, task := spec.TaskTemplate.ContainerSpec, spec.TaskTemplate
 	key, _ := c.key("service", spec.Name, false)
-	to := &composeService{
-		Image: image(spec), Entrypoint: from.Command, Command: from.Args, Environment: environment(from.Env),
-		WorkingDir: from.Dir, User: from.User, GroupAdd: from.Groups, Hostname: from.Hostname, Init: from.Init, TTY: from.TTY, StdinOpen: from.OpenStdin, ReadOnly: from.ReadOnly,
-		Labels: ownLabels(from.Labels), ExtraHosts: extraHosts(from.Hosts), CapAdd: from.CapabilityAdd, CapDrop: from.CapabilityDrop, Sysctls: from.Sysctls,
-		StopSignal: from.StopSignal, StopGracePeriod: (*duration)(from.StopGracePeriod), Healthcheck: health(from.Healthcheck),
-		Deploy: composeDeploy{
-			Labels: ownLabels(spec.Labels), Placement: c.placement(spec.Name, task), UpdateConfig: update(spec.UpdateConfig), RollbackConfig: update(spec.RollbackConfig),
+	to := &types.ServiceConfig{
+		ContainerSpec: types.ContainerSpec{
+			Image: image(spec), Entrypoint: from.Command, Command: from.Args, Environment: environment(from.Env),
+			WorkingDir: from.Dir, User: from.User, GroupAdd: from.Groups, Hostname: from.Hostname, Init: from.Init,
+			ReadOnly: from.ReadOnly, Labels: ownLabels(from.Labels), CapAdd: from.CapabilityAdd, CapDrop: from.CapabilityDrop,
+			Sysctls: from.Sysctls, StopSignal: from.StopSignal, StopGracePeriod: (*types.Duration)(from.StopGracePeriod),
+			ExtraHosts: types.HostsList{}, Ulimits: map[string]*types.UlimitsConfig{},
+		},
+		WorkloadSpec: types.WorkloadSpec{Tty: from.TTY, StdinOpen: from.OpenStdin, HealthCheck: health(from.Healthcheck)},
+		Deploy: &types.DeployConfig{
+			Labels: ownLabels(spec.Labels), Placement: c.placement(spec.Name, orZero(task.Placement)),
+			UpdateConfig: update(spec.UpdateConfig), RollbackConfig: update(spec.RollbackConfig),
 		},
 	}
-	c.file.Services[key] = to
 	if dns := from.DNSConfig; dns != nil {
-		to.DNS, to.DNSSearch, to.DNSOpt = dns.Nameservers, dns.Search, dns.Options
+		to.DNSSearch, to.DNSOpts = dns.Search, dns.Options
+		for _, server := range dns.Nameservers {
+			to.DNS = append(to.DNS, server.String())
+		}
+	}
+	for _, line := range from.Hosts { // as in /etc/hosts, the address is first
+		fields := strings.Fields(line)
+		for _, name := range fields[min(1, len(fields)):] {
+			to.ExtraHosts[name] = append(to.ExtraHosts[name], fields[0])
+			c.hosts[key] = append(c.hosts[key], name+"="+fields[0])
+		}
 	}
 	for _, limit := range from.Ulimits {
-		if to.Ulimits == nil {
-			to.Ulimits = map[string]composeUlimit{}
-		}
-		to.Ulimits[limit.Name] = composeUlimit{Soft: limit.Soft, Hard: limit.Hard}
+		to.Ulimits[limit.Name] = &types.UlimitsConfig{Soft: int(limit.Soft), Hard: int(limit.Hard)}
 	}
 	if r := task.RestartPolicy; r != nil {
-		to.Deploy.RestartPolicy = &composeRestart{Condition: r.Condition, Delay: (*duration)(r.Delay), MaxAttempts: r.MaxAttempts, Window: (*duration)(r.Window)}
+		to.Deploy.RestartPolicy = &types.RestartPolicy{
+			Condition: string(r.Condition), Delay: (*types.Duration)(r.Delay), MaxAttempts: r.MaxAttempts, Window: (*types.Duration)(r.Window),
+		}
 	}
 	switch mode := spec.Mode; {
 	case mode.Global != nil:
@@ -116,12 +135,12 @@ func (c *conversion) service(spec serviceSpec) {
 	case mode.GlobalJob != nil:
 		to.Deploy.Mode = "global-job"
 	case mode.ReplicatedJob != nil:
-		to.Deploy.Mode, to.Deploy.Replicas = "replicated-job", mode.ReplicatedJob.TotalCompletions
+		to.Deploy.Mode, to.Deploy.Replicas = "replicated-job", replicas(mode.ReplicatedJob.TotalCompletions)
 		if most, all := mode.ReplicatedJob.MaxConcurrent, mode.ReplicatedJob.TotalCompletions; most != nil && all != nil && *most < *all {
-			to.Warren = map[string]uint64{"max-concurrent": *most}
+			to.Extensions = types.Extensions{"x-warren": map[string]uint64{"max-concurrent": *most}}
 		}
 	case mode.Replicated != nil:
-		to.Deploy.Replicas = mode.Replicated.Replicas
+		to.Deploy.Replicas = replicas(mode.Replicated.Replicas)
 		if n := mode.Replicated.Replicas; n != nil && *n == 0 {
 			c.note("service %s has 0 replicas in the Swarm: change `replicas` if it must run in Warren", spec.Name)
 		}
@@ -132,10 +151,10 @@ func (c *conversion) service(spec serviceSpec) {
 	c.joinNetworks(spec, key, to)
 	if endpoint := spec.EndpointSpec; endpoint != nil {
 		if endpoint.Mode != "vip" {
-			to.Deploy.EndpointMode = endpoint.Mode
+			to.Deploy.EndpointMode = string(endpoint.Mode)
 		}
 		for _, p := range endpoint.Ports {
-			port := composePort{Target: p.TargetPort, Protocol: p.Protocol, Mode: p.PublishMode}
+			port := types.ServicePortConfig{Target: p.TargetPort, Protocol: string(p.Protocol), Mode: string(p.PublishMode)}
 			if p.PublishedPort > 0 {
 				port.Published = strconv.FormatUint(uint64(p.PublishedPort), 10)
 			}
@@ -148,25 +167,45 @@ func (c *conversion) service(spec serviceSpec) {
 	for _, use := range from.Secrets {
 		if use.File != nil {
 			key, name := c.key("secret", use.SecretName, true)
-			c.file.Secrets[key] = &composeObject{Name: name, External: true}
-			to.Secrets = append(to.Secrets, use.in(key, key))
+			c.file.Secrets[key] = types.SecretConfig{Name: name, External: true}
+			to.Secrets = append(to.Secrets, types.ServiceSecretConfig(fileReference(key, key, *use.File)))
 		}
 	}
 	for _, use := range from.Configs {
 		if use.File != nil {
-			key := c.config(use)
-			to.Configs = append(to.Configs, use.in(key, "/"+key))
+			key, file := c.addConfig(use), docker.SecretReferenceFileTarget(*use.File)
+			file.Name = "/" + strings.TrimPrefix(file.Name, "/")
+			to.Configs = append(to.Configs, types.ServiceConfigObjConfig(fileReference(key, "/"+key, file)))
 		}
 	}
+	c.file.Services[key] = *to
+}
+
+func replicas(n *uint64) *int {
+	if n == nil {
+		return nil
+	}
+	return new(int(*n))
+}
+
+// orZero returns the value of a field that Docker may omit.
+func orZero[T any](field *T) T { return *cmp.Or(field, new(T)) }
+
+// orNil returns nil for the zero value, which the file must omit.
+func orNil[T comparable](value T) *T {
+	if value == *new(T) {
+		return nil
+	}
+	return &value
 }
 
 // image returns the image as the user wrote it. Docker adds the digest to the image of a service,
 // unless the user has written a digest. In that case, the image is equal to the label that Docker
 // gives the services of stacks. Otherwise the label is not used, because `docker service update
 // --image` does not change it.
-func image(spec serviceSpec) string {
+func image(spec docker.ServiceSpec) string {
 	image := spec.TaskTemplate.ContainerSpec.Image
-	if image == spec.Labels[imageLabel] {
+	if image == spec.Labels[specs.ImageLabel] {
 		return image
 	}
 	if name, _, ok := strings.Cut(image, "@"); ok && strings.Contains(name[strings.LastIndex(name, "/")+1:], ":") {
@@ -175,11 +214,11 @@ func image(spec serviceSpec) string {
 	return image
 }
 
-func environment(variables []string) map[string]string {
-	all := map[string]string{}
+func environment(variables []string) types.MappingWithEquals {
+	all := types.MappingWithEquals{}
 	for _, v := range variables {
 		if key, value, ok := strings.Cut(v, "="); ok { // Docker ignores a variable without a value
-			all[key] = value
+			all[key] = &value
 		}
 	}
 	return all
@@ -189,55 +228,41 @@ func environment(variables []string) map[string]string {
 func ownLabels(labels map[string]string) map[string]string {
 	labels = maps.Clone(labels)
 	delete(labels, stackLabel)
-	delete(labels, imageLabel)
+	delete(labels, specs.ImageLabel)
 	return labels
 }
 
-// extraHosts converts lines of /etc/hosts, which have the address first.
-func extraHosts(lines []string) []string {
-	var hosts []string
-	for _, line := range lines {
-		fields := strings.Fields(line)
-		for _, name := range fields[min(1, len(fields)):] {
-			hosts = append(hosts, name+"="+fields[0])
-		}
-	}
-	return hosts
-}
-
-func health(h *healthcheck) *composeHealth {
+func health(h *container.HealthConfig) *types.HealthCheckConfig {
 	switch {
 	case h == nil:
 		return nil
 	case slices.Equal(h.Test, []string{"NONE"}):
-		return &composeHealth{Disable: true}
+		return &types.HealthCheckConfig{Disable: true}
 	}
-	return &composeHealth{
-		Test: h.Test, Interval: duration(h.Interval), Timeout: duration(h.Timeout), Retries: h.Retries,
-		StartPeriod: duration(h.StartPeriod), StartInterval: duration(h.StartInterval),
+	return &types.HealthCheckConfig{
+		Test: h.Test, Interval: orNil(types.Duration(h.Interval)), Timeout: orNil(types.Duration(h.Timeout)), Retries: orNil(uint64(h.Retries)),
+		StartPeriod: orNil(types.Duration(h.StartPeriod)), StartInterval: orNil(types.Duration(h.StartInterval)),
 	}
 }
 
-func update(u *updateConfig) *composeUpdate {
+func update(u *docker.UpdateConfig) *types.UpdateConfig {
 	if u == nil {
 		return nil
 	}
-	return &composeUpdate{
-		Parallelism: u.Parallelism, Delay: duration(u.Delay), FailureAction: u.FailureAction, Monitor: duration(u.Monitor),
-		MaxFailureRatio: u.MaxFailureRatio, Order: u.Order,
+	return &types.UpdateConfig{
+		Parallelism: &u.Parallelism, Delay: types.Duration(u.Delay), FailureAction: string(u.FailureAction),
+		Monitor: types.Duration(u.Monitor), MaxFailureRatio: u.MaxFailureRatio, Order: string(u.Order),
 	}
 }
 
 var nodeID = regexp.MustCompile(`^\s*node\.id\s*(==|!=)\s*(\S+)\s*$`)
 
 // placement converts the rules for nodes. In Warren, the nodes have new ids, but the same
-// hostnames. So a constraint on an id becomes a constraint on the hostname.
-func (c *conversion) placement(service string, t taskSpec) *composePlacement {
-	if t.Placement == nil {
-		return nil
-	}
-	to := &composePlacement{MaxReplicas: t.Placement.MaxReplicas}
-	for _, constraint := range t.Placement.Constraints {
+// hostnames. So a constraint on an id becomes a constraint on the hostname. Warren looks up
+// the platforms of the image itself.
+func (c *conversion) placement(service string, from docker.Placement) types.Placement {
+	to := types.Placement{MaxReplicas: from.MaxReplicas}
+	for _, constraint := range from.Constraints {
 		if constraint == noNode { // an earlier run of the script has stopped the service
 			continue
 		}
@@ -249,18 +274,15 @@ func (c *conversion) placement(service string, t taskSpec) *composePlacement {
 		}
 		to.Constraints = append(to.Constraints, constraint)
 	}
-	for _, p := range t.Placement.Preferences {
+	for _, p := range from.Preferences {
 		if p.Spread != nil {
-			to.Preferences = append(to.Preferences, map[string]string{"spread": p.Spread.SpreadDescriptor})
+			to.Preferences = append(to.Preferences, types.PlacementPreferences{Spread: p.Spread.SpreadDescriptor})
 		}
-	}
-	if to.Constraints == nil && to.Preferences == nil && to.MaxReplicas == 0 {
-		return nil // only the platforms of the image, which Warren looks up itself
 	}
 	return to
 }
 
-func (c *conversion) privileges(service string, from *containerSpec, to *composeService) {
+func (c *conversion) privileges(service string, from *docker.ContainerSpec, to *types.ServiceConfig) {
 	if from.OomScoreAdj != 0 {
 		c.note("service %s: oom_score_adj was left out; reserve enough memory instead", service)
 	}
@@ -285,39 +307,32 @@ func (c *conversion) privileges(service string, from *containerSpec, to *compose
 	}
 }
 
-func (c *conversion) resources(service string, t taskSpec, to *composeService) {
+func (c *conversion) resources(service string, t docker.TaskSpec, to *types.ServiceConfig) {
 	from := t.Resources
 	if from == nil {
 		return
 	}
-	limits := &composeAmount{
-		CPUs: composefile.Processors(from.Limits.NanoCPUs), Memory: composefile.Size(from.Limits.MemoryBytes), Pids: from.Limits.Pids,
-	}
-	reserved := &composeAmount{
-		CPUs: composefile.Processors(from.Reservations.NanoCPUs), Memory: composefile.Size(from.Reservations.MemoryBytes),
-	}
-	for _, r := range from.Reservations.GenericResources {
-		if r.DiscreteResourceSpec != nil {
-			var resource composeResource
-			resource.Discrete.Kind, resource.Discrete.Value = r.DiscreteResourceSpec.Kind, r.DiscreteResourceSpec.Value
-			reserved.GenericResources = append(reserved.GenericResources, resource)
+	limits, reserved := orZero(from.Limits), orZero(from.Reservations)
+	if limits != (docker.Limit{}) {
+		to.Deploy.Resources.Limits = &types.Resource{
+			NanoCPUs: types.NanoCPUs(float64(limits.NanoCPUs) / 1e9), MemoryBytes: types.UnitBytes(limits.MemoryBytes), Pids: limits.Pids,
 		}
 	}
-	all := &composeResources{}
-	if limits.CPUs != "" || limits.Memory != "" || limits.Pids != 0 {
-		all.Limits = limits
+	amount := &types.Resource{NanoCPUs: types.NanoCPUs(float64(reserved.NanoCPUs) / 1e9), MemoryBytes: types.UnitBytes(reserved.MemoryBytes)}
+	for _, r := range reserved.GenericResources {
+		if d := r.DiscreteResourceSpec; d != nil {
+			discrete := &types.DiscreteGenericResource{Kind: d.Kind, Value: d.Value}
+			amount.GenericResources = append(amount.GenericResources, types.GenericResource{DiscreteResourceSpec: discrete})
+		}
 	}
-	if reserved.CPUs != "" || reserved.Memory != "" || reserved.GenericResources != nil {
-		all.Reservations = reserved
-	}
-	if all.Limits != nil || all.Reservations != nil {
-		to.Deploy.Resources = all
+	if amount.NanoCPUs != 0 || amount.MemoryBytes != 0 || amount.GenericResources != nil {
+		to.Deploy.Resources.Reservations = amount
 	}
 	if swap := from.SwapBytes; swap != nil {
 		// Here, Docker's API has the size of the swap alone. The key in the Compose file is the sum
 		// of memory and swap.
-		if to.MemswapLimit = *swap; *swap >= 0 {
-			to.MemswapLimit += from.Limits.MemoryBytes
+		if to.MemSwapLimit = types.UnitBytes(*swap); *swap >= 0 {
+			to.MemSwapLimit += types.UnitBytes(limits.MemoryBytes)
 		}
 	}
 	if from.MemorySwappiness != nil {
@@ -326,30 +341,22 @@ func (c *conversion) resources(service string, t taskSpec, to *composeService) {
 }
 
 // logging converts the log driver. Warren stores the output of tasks itself.
-func (c *conversion) logging(service string, d *driver, to *composeService) {
+func (c *conversion) logging(service string, d *docker.Driver, to *types.ServiceConfig) {
 	if d == nil || d.Name == "" {
 		return
 	}
 	switch _, forwards := logdriver.ByName(d.Name); {
 	case d.Name == "json-file" || d.Name == "local" || d.Name == "none" || forwards:
-		to.Logging = &composeLogging{Driver: d.Name, Options: d.Options}
+		to.Logging = &types.LoggingConfig{Driver: d.Name, Options: d.Options}
 	default:
 		c.note("service %s: the log driver %s was left out; Warren stores the output, and `warrenctl service logs` shows it", service, d.Name)
 	}
 }
 
-// attachments returns the networks of a service, with its aliases on them.
-func (s serviceSpec) attachments() []attachment {
-	if len(s.TaskTemplate.Networks) > 0 {
-		return s.TaskTemplate.Networks
-	}
-	return s.Networks
-}
-
 // joined returns the names of the overlay networks of a service.
-func (s *Swarm) joined(spec serviceSpec) []string {
+func (s *Swarm) joined(spec docker.ServiceSpec) []string {
 	var names []string
-	for _, a := range spec.attachments() {
+	for _, a := range spec.TaskTemplate.Networks {
 		if n := s.network(a.Target); !n.ofNode() {
 			names = append(names, n.Name)
 		}
@@ -358,13 +365,13 @@ func (s *Swarm) joined(spec serviceSpec) []string {
 }
 
 // ofNode reports whether the network is one of those that each node has: host, none or bridge.
-func (n network) ofNode() bool {
+func (n dockerNetwork) ofNode() bool {
 	return n.Driver == "host" || n.Driver == "null" || n.Name == "bridge"
 }
 
-func (c *conversion) joinNetworks(spec serviceSpec, service string, to *composeService) {
-	joined := map[string]*composeAliases{}
-	for _, a := range spec.attachments() {
+func (c *conversion) joinNetworks(spec docker.ServiceSpec, service string, to *types.ServiceConfig) {
+	joined := map[string]*types.ServiceNetworkConfig{}
+	for _, a := range spec.TaskTemplate.Networks {
 		n := c.network(a.Target)
 		if n.ofNode() {
 			to.NetworkMode = cmp.Or(map[string]string{"null": "none"}[n.Driver], n.Name)
@@ -372,33 +379,33 @@ func (c *conversion) joinNetworks(spec serviceSpec, service string, to *composeS
 		}
 		external := n.Labels[stackLabel] != c.stack
 		key, name := c.key("network", n.Name, external)
-		object := &composeObject{Name: name, External: external}
+		object := types.NetworkConfig{Name: name, External: types.External(external)}
 		if !external {
 			object.Labels = ownLabels(n.Labels)
 		}
-		if n.Internal && !external && c.file.Networks[key] == nil {
+		if _, known := c.file.Networks[key]; n.Internal && !external && !known {
 			c.note("network %s was internal; in Warren, tasks on this network can also reach the internet", n.Name)
 		}
 		c.file.Networks[key] = object
 		// Leave out the service's own name: each service of a stack has it as an alias anyway.
-		joined[key] = &composeAliases{Aliases: slices.DeleteFunc(slices.Clone(a.Aliases), func(alias string) bool { return alias == service })}
+		joined[key] = &types.ServiceNetworkConfig{Aliases: slices.DeleteFunc(slices.Clone(a.Aliases), func(alias string) bool { return alias == service })}
 	}
 	to.Networks = joined
 }
 
 // network returns the network with an id or name. The result has no id if the Swarm has no such
 // network.
-func (s *Swarm) network(target string) network {
+func (s *Swarm) network(target string) dockerNetwork {
 	for _, n := range s.networks {
 		if n.ID == target || n.Name == target {
 			return n
 		}
 	}
-	return network{Name: target}
+	return dockerNetwork{Network: network.Network{Name: target}}
 }
 
-func (c *conversion) mount(service string, from mount, to *composeService) {
-	m := composeMount{Type: from.Type, Source: from.Source, Target: from.Target, ReadOnly: from.ReadOnly}
+func (c *conversion) mount(service string, from mount.Mount, to *types.ServiceConfig) {
+	m := types.ServiceVolumeConfig{Type: string(from.Type), Source: from.Source, Target: from.Target, ReadOnly: from.ReadOnly}
 	switch from.Type {
 	case "bind":
 		if o := from.BindOptions; o != nil && o.Propagation != "" && o.Propagation != "private" && o.Propagation != "rprivate" {
@@ -406,15 +413,12 @@ func (c *conversion) mount(service string, from mount, to *composeService) {
 		}
 	case "tmpfs":
 		if o := from.TmpfsOptions; o != nil {
-			m.Tmpfs = &composeTmpfs{Size: o.SizeBytes, Mode: o.Mode}
+			m.Tmpfs = &types.ServiceVolumeTmpfs{Size: types.UnitBytes(o.SizeBytes), Mode: uint32(o.Mode)}
 		}
 	case "volume":
-		o := from.VolumeOptions
-		if o == nil {
-			o = &volumeOptions{}
-		}
+		o := orZero(from.VolumeOptions)
 		if o.NoCopy || o.Subpath != "" {
-			m.Volume = &composeVolume{NoCopy: o.NoCopy, Subpath: o.Subpath}
+			m.Volume = &types.ServiceVolumeVolume{NoCopy: o.NoCopy, Subpath: o.Subpath}
 		}
 		if from.Source != "" {
 			m.Source = c.volume(from, o)
@@ -428,18 +432,17 @@ func (c *conversion) mount(service string, from mount, to *composeService) {
 
 // volume adds the volume of a mount to the file and returns its key. A volume on a file server is never
 // external: only the file says where its data is.
-func (c *conversion) volume(m mount, o *volumeOptions) string {
-	full, external := m.Source, o.Labels[stackLabel] != c.stack && !m.remote()
+func (c *conversion) volume(m mount.Mount, o mount.VolumeOptions) string {
+	full, external := m.Source, o.Labels[stackLabel] != c.stack && !isRemote(m)
 	key, name := c.key("volume", full, external)
-	if c.file.Volumes[key] != nil {
+	if _, known := c.file.Volumes[key]; known {
 		return key
 	}
-	object := &composeObject{Name: name, External: external}
-	c.file.Volumes[key] = object
 	if external {
+		c.file.Volumes[key] = types.VolumeConfig{Name: name, External: true}
 		return key
 	}
-	object.Labels = ownLabels(o.Labels)
+	object := types.VolumeConfig{Name: name, Labels: ownLabels(o.Labels)}
 	if d := o.DriverConfig; d != nil {
 		if d.Name == "" || d.Name == "local" {
 			object.DriverOpts = d.Options
@@ -447,57 +450,48 @@ func (c *conversion) volume(m mount, o *volumeOptions) string {
 			c.note("volume %s: the driver %s was left out; the volume is on the node of its task", full, d.Name)
 		}
 	}
+	c.file.Volumes[key] = object
 	return key
 }
 
-// config adds a config to the file and returns its key.
-func (c *conversion) config(use reference) string {
-	var found value
-	for _, v := range c.configs {
-		if v.ID == use.ConfigID {
-			found = v
-		}
-	}
-	external := found.external(c.stack)
+// addConfig adds a config to the file and returns its key.
+func (c *conversion) addConfig(use *docker.ConfigReference) string {
+	found := c.config(use.ConfigID)
+	external := isExternal(found, c.stack)
 	key, name := c.key("config", use.ConfigName, external)
-	object := &composeObject{Name: name, External: external}
-	c.file.Configs[key] = object
+	object := types.ConfigObjConfig{Name: name, External: types.External(external)}
 	if !external {
 		object.Labels, object.Content = ownLabels(found.Spec.Labels), string(found.Spec.Data)
-		if found.Spec.Templating != nil {
-			object.TemplateDriver = found.Spec.Templating.Name
-		}
+		object.TemplateDriver = orZero(found.Spec.Templating).Name
 	}
+	c.file.Configs[key] = object
 	return key
 }
 
-// external reports whether a config must exist before the stack is deployed. This is the case if
+// isExternal reports whether a config must exist before the stack is deployed. This is the case if
 // the config belongs to another stack, or if its value is not text: a Compose file cannot contain
 // such a value.
-func (v *value) external(stack string) bool {
+func isExternal(v *docker.Config, stack string) bool {
 	data := v.Spec.Data
 	return v.Spec.Labels[stackLabel] != stack || len(data) == 0 || !utf8.Valid(data) || slices.Contains(data, 0)
 }
 
-// This method converts the use of a secret or a config to the format of a Compose file. The
+// fileReference converts the use of a secret or a config to the format of a Compose file. The
 // parameter `key` is the object's key in the file. The parameter `path` is the default target,
 // which the file can omit.
-func (r reference) in(key, path string) composeUse {
-	use := composeUse{Source: key, Target: r.File.Name}
-	if r.ConfigName != "" && !strings.HasPrefix(use.Target, "/") {
-		use.Target = "/" + use.Target
-	}
+func fileReference(key, path string, file docker.SecretReferenceFileTarget) types.FileReferenceConfig {
+	use := types.FileReferenceConfig{Source: key, Target: file.Name}
 	if use.Target == path {
 		use.Target = ""
 	}
-	if r.File.UID != "0" {
-		use.UID = r.File.UID
+	if file.UID != "0" {
+		use.UID = file.UID
 	}
-	if r.File.GID != "0" {
-		use.GID = r.File.GID
+	if file.GID != "0" {
+		use.GID = file.GID
 	}
-	if r.File.Mode != 0o444 {
-		use.Mode = fmt.Sprintf("%#o", r.File.Mode)
+	if file.Mode != 0o444 {
+		use.Mode = new(types.FileMode(file.Mode))
 	}
 	return use
 }

@@ -14,14 +14,16 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/moby/moby/api/types/common"
+	"github.com/moby/moby/api/types/network"
+	docker "github.com/moby/moby/api/types/swarm"
+
+	"github.com/cuemby/warren/internal/specs"
 )
 
-const (
-	// stackLabel is the label that `docker stack deploy` gives to everything in a stack.
-	stackLabel = "com.docker.stack.namespace"
-	// imageLabel has the image as it is in the file of the last `docker stack deploy`.
-	imageLabel = "com.docker.stack.image"
-)
+// stackLabel is the label that `docker stack deploy` gives to everything in a stack.
+const stackLabel = specs.StackLabel
 
 const (
 	// readTimeout limits the time to read everything.
@@ -32,15 +34,28 @@ const (
 
 // Swarm is the content of a Docker Swarm.
 type Swarm struct {
-	services []service
-	networks []network
-	configs  []value
-	secrets  []value
-	nodes    []node
+	services []docker.Service
+	networks []dockerNetwork
+	configs  []docker.Config
+	secrets  []docker.Config // secrets have the same fields, but no data
+	nodes    []docker.Node
 	tasks    []task
 	self     string // the id of the node that answered
 	adopted  string // the stack for services that had none, or empty
 }
+
+// dockerNetwork and task leave out the addresses, which the package does not need. Older daemons write
+// some of them in a form that Docker's current types refuse, such as a gateway with a prefix length.
+type (
+	dockerNetwork struct {
+		network.Network
+		IPAM json.RawMessage
+	}
+	task struct {
+		docker.Task
+		Spec, NetworksAttachments json.RawMessage
+	}
+)
 
 // Read reads a Swarm from the Docker daemon of one of its managers. The parameter `host` is the
 // daemon's socket, written as unix:///var/run/docker.sock.
@@ -78,13 +93,7 @@ func (d *daemon) read(ctx context.Context, s *Swarm) error {
 	}
 	_ = res.Body.Close()
 	d.version = res.Header.Get("Api-Version")
-	var info struct {
-		Swarm struct {
-			NodeID           string
-			ControlAvailable bool
-			Error            string
-		}
-	}
+	var info struct{ Swarm docker.Info }
 	if err := d.get(ctx, "/info", &info); err != nil {
 		return err
 	}
@@ -95,23 +104,36 @@ func (d *daemon) read(ctx context.Context, s *Swarm) error {
 		return errors.New("this machine is not a manager of a Swarm: run the command on one of the managers, or name the socket of one with --docker-host")
 	}
 	s.self = info.Swarm.NodeID
+	var services []struct {
+		ID   string
+		Spec struct {
+			docker.ServiceSpec
+			Networks []docker.NetworkAttachmentConfig // old clients put the networks here
+		}
+	}
 	for _, list := range []struct {
 		path string
 		into any
 	}{
-		{"/services", &s.services}, {"/networks", &s.networks}, {"/configs", &s.configs}, {"/secrets", &s.secrets}, {"/nodes", &s.nodes}, {"/tasks", &s.tasks},
+		{"/services", &services}, {"/networks", &s.networks}, {"/configs", &s.configs}, {"/secrets", &s.secrets}, {"/nodes", &s.nodes}, {"/tasks", &s.tasks},
 	} {
 		if err := d.get(ctx, list.path, list.into); err != nil {
 			return err
 		}
 	}
+	for _, svc := range services {
+		if template := &svc.Spec.TaskTemplate; len(template.Networks) == 0 {
+			template.Networks = svc.Spec.Networks
+		}
+		s.services = append(s.services, docker.Service{ID: svc.ID, Spec: svc.Spec.ServiceSpec})
+	}
 	if err := d.readHidden(ctx, s); err != nil {
 		return err
 	}
-	slices.SortFunc(s.services, func(a, b service) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) })
+	slices.SortFunc(s.services, func(a, b docker.Service) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) })
 	slices.SortFunc(s.secrets, byName)
 	slices.SortFunc(s.configs, byName)
-	slices.SortFunc(s.nodes, func(a, b node) int { return cmp.Compare(a.Description.Hostname, b.Description.Hostname) })
+	slices.SortFunc(s.nodes, func(a, b docker.Node) int { return cmp.Compare(a.Description.Hostname, b.Description.Hostname) })
 	return nil
 }
 
@@ -120,11 +142,11 @@ func (d *daemon) read(ctx context.Context, s *Swarm) error {
 // nodes, and Docker returns these objects only by id.
 func (d *daemon) readHidden(ctx context.Context, s *Swarm) error {
 	for _, svc := range s.services {
-		for _, a := range svc.Spec.attachments() {
+		for _, a := range svc.Spec.TaskTemplate.Networks {
 			if s.network(a.Target).ID != "" {
 				continue
 			}
-			var hidden network
+			var hidden dockerNetwork
 			if err := d.get(ctx, "/networks/"+url.PathEscape(a.Target), &hidden); err != nil {
 				return fmt.Errorf("find a network of the service %s: %w", svc.Spec.Name, err)
 			}
@@ -134,7 +156,7 @@ func (d *daemon) readHidden(ctx context.Context, s *Swarm) error {
 	return nil
 }
 
-func byName(a, b value) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) }
+func byName(a, b docker.Config) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) }
 
 // get reads the answer to a request into a Go value.
 func (d *daemon) get(ctx context.Context, path string, into any) error {
@@ -169,9 +191,7 @@ func (d *daemon) request(ctx context.Context, path string) (*http.Response, erro
 		return res, nil
 	}
 	defer func() { _ = res.Body.Close() }()
-	var failure struct {
-		Message string `json:"message"`
-	}
+	var failure common.ErrorResponse
 	if json.NewDecoder(io.LimitReader(res.Body, 1<<20)).Decode(&failure) != nil || failure.Message == "" {
 		failure.Message = res.Status
 	}

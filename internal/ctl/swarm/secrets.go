@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	docker "github.com/moby/moby/api/types/swarm"
+
 	"github.com/cuemby/warren/internal/texts"
 )
 
@@ -22,7 +24,7 @@ func (s *Swarm) copySecrets(w *script, stacks []string) {
 	}
 	w.section("Secrets. Only containers can read their values, so each command reads one from a container, or asks you for it.")
 	for _, name := range slices.Sorted(maps.Keys(sources)) {
-		create := "warrenctl secret create " + s.secret(name).templateFlag() + texts.ShellWord(name)
+		create := "warrenctl secret create " + templateFlag(s.secret(name)) + texts.ShellWord(name)
 		if sources[name] != "" {
 			create = sources[name] + " | " + create + " - || " + create
 		}
@@ -32,8 +34,8 @@ func (s *Swarm) copySecrets(w *script, stacks []string) {
 
 // readSecret returns a command that prints a secret of a service. It returns an empty string if no
 // container has the value as the user wrote it.
-func (s *Swarm) readSecret(svc service, use reference) string {
-	if use.File == nil || s.secret(use.SecretName).templateFlag() != "" {
+func (s *Swarm) readSecret(svc docker.Service, use *docker.SecretReference) string {
+	if use.File == nil || templateFlag(s.secret(use.SecretName)) != "" {
 		return ""
 	}
 	file := use.File.Name
@@ -41,24 +43,24 @@ func (s *Swarm) readSecret(svc service, use reference) string {
 		file = "/run/secrets/" + file
 	}
 	for _, t := range s.tasks {
-		if id := t.Status.ContainerStatus.ContainerID; t.ServiceID == svc.ID && t.Status.State == "running" && id != "" {
+		if id := orZero(t.Status.ContainerStatus).ContainerID; t.ServiceID == svc.ID && t.Status.State == docker.TaskStateRunning && id != "" {
 			return s.on(t.NodeID, "docker exec -u 0 "+id[:min(12, len(id))]+" cat "+texts.ShellWord(file))
 		}
 	}
 	return ""
 }
 
-func (s *Swarm) secret(name string) *value {
+func (s *Swarm) secret(name string) *docker.Config {
 	for i := range s.secrets {
 		if s.secrets[i].Spec.Name == name {
 			return &s.secrets[i]
 		}
 	}
-	return &value{}
+	return &docker.Config{}
 }
 
 // templateFlag returns the flag that `secret create` and `config create` need for this value.
-func (v *value) templateFlag() string {
+func templateFlag(v *docker.Config) string {
 	if v.Spec.Templating == nil || v.Spec.Templating.Name == "" {
 		return ""
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	docker "github.com/moby/moby/api/types/swarm"
+
 	"github.com/cuemby/warren/internal/ctl/compose"
 	"github.com/cuemby/warren/internal/texts"
 )
@@ -28,7 +30,7 @@ func (s *Swarm) Steps(stacks []string, path func(stack string) string) string {
 	w.section("Networks of other stacks, or of no stack.")
 	for _, n := range s.networks {
 		owner := n.Labels[stackLabel]
-		if slices.ContainsFunc(s.in(stacks), func(svc service) bool {
+		if slices.ContainsFunc(s.in(stacks), func(svc docker.Service) bool {
 			return svc.Spec.Labels[stackLabel] != owner && slices.Contains(s.joined(svc.Spec), n.Name)
 		}) {
 			name := texts.ShellWord(compose.AdaptName(n.Name)) // as `stack deploy` does
@@ -38,15 +40,15 @@ func (s *Swarm) Steps(stacks []string, path func(stack string) string) string {
 	configs := map[string]bool{}
 	for _, svc := range s.in(stacks) {
 		for _, use := range svc.Spec.TaskTemplate.ContainerSpec.Configs {
-			configs[use.ConfigID] = configs[use.ConfigID] || use.File != nil && s.config(use.ConfigID).external(svc.Spec.Labels[stackLabel])
+			configs[use.ConfigID] = configs[use.ConfigID] || use.File != nil && isExternal(s.config(use.ConfigID), svc.Spec.Labels[stackLabel])
 		}
 	}
 	s.copySecrets(w, stacks)
 	w.section("Configs that a Compose file cannot contain.")
 	for _, v := range s.configs {
 		if configs[v.ID] {
-			name, flags := texts.ShellWord(v.Spec.Name), v.templateFlag()
-			if owner := v.Spec.Labels[stackLabel]; !v.external(owner) { // the owner's file contains it
+			name, flags := texts.ShellWord(v.Spec.Name), templateFlag(&v)
+			if owner := v.Spec.Labels[stackLabel]; !isExternal(&v, owner) { // the owner's file contains it
 				flags += ownerFlag(owner)
 			}
 			w.create("config", name, fmt.Sprintf(`docker config inspect --format '{{json .Spec.Data}}' %s | tr -d '"' | base64 -d | warrenctl config create %s%[1]s -`, name, flags))
@@ -83,7 +85,7 @@ func (s *Swarm) on(nodeID, command string) string {
 	return "ssh -n " + texts.ShellWord(s.hostname(nodeID)) + " " + texts.ShellWord(command)
 }
 
-func hasTraefikLabels(svc service) bool {
+func hasTraefikLabels(svc docker.Service) bool {
 	for _, labels := range []map[string]string{svc.Spec.Labels, svc.Spec.TaskTemplate.ContainerSpec.Labels} {
 		for name := range labels {
 			if strings.HasPrefix(strings.ToLower(name), "traefik.") {
@@ -122,8 +124,8 @@ func (s *Swarm) ordered(stacks []string) []string {
 
 // This method returns the services of the given stacks, except Docker's plugins, which run no
 // containers.
-func (s *Swarm) in(stacks []string) []service {
-	return slices.DeleteFunc(slices.Clone(s.services), func(svc service) bool {
+func (s *Swarm) in(stacks []string) []docker.Service {
+	return slices.DeleteFunc(slices.Clone(s.services), func(svc docker.Service) bool {
 		return svc.Spec.TaskTemplate.ContainerSpec == nil || !slices.Contains(stacks, svc.Spec.Labels[stackLabel])
 	})
 }
@@ -138,13 +140,13 @@ func ownerFlag(stack string) string {
 	return "--label " + texts.ShellWord(stackLabel+"="+deployName(stack)) + " "
 }
 
-func (s *Swarm) config(id string) *value {
+func (s *Swarm) config(id string) *docker.Config {
 	for i := range s.configs {
 		if s.configs[i].ID == id {
 			return &s.configs[i]
 		}
 	}
-	return &value{}
+	return &docker.Config{}
 }
 
 // script is a shell script. It has no empty sections.

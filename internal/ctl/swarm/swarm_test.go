@@ -306,3 +306,29 @@ func TestSwarmImportOfUnusualNames(t *testing.T) {
 		t.Errorf("got mounts %v from\n%s", mounts, text)
 	}
 }
+
+// Older daemons can write the gateway of an IPv6 network with its prefix length.
+func TestSwarmReadAcceptsAddressesOfOlderDaemons(t *testing.T) {
+	const ipam = `{"Config":[{"Subnet":"fd00::/64","Gateway":"fd00::1/64"}]}`
+	if _, err := swarm.Read(t.Context(), docker(t, map[string]string{
+		"/services": "[]", "/networks": `[{"Name":"six","Id":"six","IPAM":` + ipam + `}]`,
+	})); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestSwarmImportOfAmounts(t *testing.T) {
+	s, err := swarm.Read(t.Context(), docker(t, map[string]string{"/services": `[{"ID":"db","Spec":{
+		"Name":"shop_db","Labels":{"com.docker.stack.namespace":"shop"},"RollbackConfig":{"Parallelism":0},"TaskTemplate":{
+		"ContainerSpec":{"Image":"app:1","Env":["memory=1"],"Healthcheck":{"Test":["NONE"]},"Ulimits":[{"Name":"core","Soft":0,"Hard":-1}]},
+		"Resources":{"Limits":{"NanoCPUs":2000000000,"MemoryBytes":1000,"Pids":9},"SwapBytes":24,
+		"Reservations":{"NanoCPUs":123000000,"GenericResources":[{"DiscreteResourceSpec":{"Kind":"gpu","Value":1}}]}}}}}]`}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, _, err := s.File("shop")
+	if err != nil {
+		t.Fatal(err)
+	}
+	golden(t, "amounts.yaml", string(text))
+}

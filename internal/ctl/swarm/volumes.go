@@ -8,6 +8,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/moby/moby/api/types/mount"
+	docker "github.com/moby/moby/api/types/swarm"
+
 	"github.com/cuemby/warren/internal/texts"
 )
 
@@ -26,7 +29,7 @@ func (s *Swarm) copyVolumes(w *script, stacks []string, path func(stack string) 
 	var stop, start, stopped []string
 	for _, svc := range s.in(stacks) {
 		for _, m := range svc.Spec.TaskTemplate.ContainerSpec.Mounts {
-			if m.Type != "volume" || m.Source == "" || m.remote() {
+			if m.Type != "volume" || m.Source == "" || isRemote(m) {
 				continue
 			}
 			s.findCopies(nodes, svc, m.Source)
@@ -41,7 +44,7 @@ func (s *Swarm) copyVolumes(w *script, stacks []string, path func(stack string) 
 				external[m.Source] = true
 			}
 		}
-		if !slices.ContainsFunc(svc.Spec.TaskTemplate.ContainerSpec.Mounts, mount.keepsData) {
+		if !slices.ContainsFunc(svc.Spec.TaskTemplate.ContainerSpec.Mounts, keepsData) {
 			continue
 		}
 		// Docker's commands do not wait until the programs have ended, so the script waits itself.
@@ -138,13 +141,13 @@ func (s *Swarm) checkBeforeStop(w *script, stacks []string, volumes map[string][
 }
 
 // keepsData reports whether the program can write files that outlive its container.
-func (m mount) keepsData() bool {
+func keepsData(m mount.Mount) bool {
 	return !m.ReadOnly && m.Source != "" && (m.Type == "volume" || m.Type == "bind" && !strings.HasSuffix(m.Source, "/docker.sock"))
 }
 
-// remote reports whether the volume leads to the same files in Warren, for example on an NFS server.
+// isRemote reports whether the volume leads to the same files in Warren, for example on an NFS server.
 // The data of a volume with another driver must be copied, because Warren does not have the driver.
-func (m mount) remote() bool {
+func isRemote(m mount.Mount) bool {
 	o := m.VolumeOptions
 	return o != nil && o.DriverConfig != nil && o.DriverConfig.Options["device"] != "" && (o.DriverConfig.Name == "" || o.DriverConfig.Name == "local")
 }
@@ -154,7 +157,7 @@ var placeholder = regexp.MustCompile(`{{.*?}}`)
 
 // findCopies adds the ids of the nodes that run tasks of a service with a volume, sorted by hostname.
 // If the name of the volume has placeholders, each task has a volume of its own.
-func (s *Swarm) findCopies(nodes map[string][]string, svc service, volume string) {
+func (s *Swarm) findCopies(nodes map[string][]string, svc docker.Service, volume string) {
 	if _, known := nodes[volume]; !known && !strings.Contains(volume, "{{") {
 		nodes[volume] = nil // a volume that no task uses now
 	}
@@ -178,7 +181,7 @@ func (s *Swarm) findCopies(nodes map[string][]string, svc service, volume string
 
 // tasksWithData returns the tasks whose nodes have the data of a service. After an earlier run of the
 // script, these are the last tasks of a global service. A replicated service has no tasks then.
-func (s *Swarm) tasksWithData(svc service) []task {
+func (s *Swarm) tasksWithData(svc docker.Service) []task {
 	var running, ended []task
 	for _, t := range s.tasks {
 		switch {
