@@ -37,6 +37,7 @@ fi
 run=()
 [ "$(id -u)" != 0 ] || run=(-exec 'unshare --user --map-user=65534 --map-group=65534')
 echo "$(wc -l <<<"$packages") packages"
+go run ./test/longlines
 # shellcheck disable=SC2086 # one word for each package
 bin/golangci-lint run --allow-serial-runners $packages
 tested=$(sed '/^.\/test\//d' <<<"$packages")
