@@ -1,0 +1,11 @@
+package logs
+
+import (
+	"testing"
+
+	"github.com/cuemby/warren/test/manual"
+)
+
+func TestDocumentationFigures(t *testing.T) {
+	manual.Says(t, "logs", "at most {} files of {}", DefaultMaxFiles, DefaultMaxSize)
+}

@@ -1,0 +1,12 @@
+package prober
+
+import (
+	"testing"
+
+	"github.com/cuemby/warren/test/manual"
+)
+
+func TestDocumentationFigures(t *testing.T) {
+	manual.Says(t, "health-checks", "after {} failed probes in a row, one every {}", defaultRetries, defaultInterval)
+	manual.Says(t, "health-checks", "come at once, after {}", firstDelay)
+}

@@ -1,0 +1,11 @@
+package ocispec
+
+import (
+	"testing"
+
+	"github.com/cuemby/warren/test/manual"
+)
+
+func TestDocumentationFigures(t *testing.T) {
+	manual.Says(t, "migrating-from-swarm", "are limited to {}. The program can raise this to {}", softFiles, hardFiles)
+}

@@ -1,0 +1,12 @@
+package supervisor
+
+import (
+	"testing"
+
+	"github.com/cuemby/warren/test/manual"
+)
+
+func TestDocumentationFigures(t *testing.T) {
+	manual.Says(t, "health-checks", "then after {}, {} and so on, up to {}", firstDelay, 2*firstDelay, defaultMaxDelay)
+	manual.Says(t, "updates", "`--stop-drain-period` (default: {})", defaultDrain)
+}

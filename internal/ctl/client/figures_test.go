@@ -1,0 +1,11 @@
+package client
+
+import (
+	"testing"
+
+	"github.com/cuemby/warren/test/manual"
+)
+
+func TestDocumentationFigures(t *testing.T) {
+	manual.Says(t, "warrenctl", "tries this for up to {}", patience)
+}

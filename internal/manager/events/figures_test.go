@@ -1,0 +1,11 @@
+package events
+
+import (
+	"testing"
+
+	"github.com/cuemby/warren/test/manual"
+)
+
+func TestDocumentationFigures(t *testing.T) {
+	manual.Says(t, "monitoring", "the last {} events", capacity)
+}

@@ -1,0 +1,11 @@
+package userops
+
+import (
+	"testing"
+
+	"github.com/cuemby/warren/test/manual"
+)
+
+func TestDocumentationFigures(t *testing.T) {
+	manual.Says(t, "security", "valid for {}", defaultUserLife)
+}

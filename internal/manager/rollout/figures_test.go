@@ -1,0 +1,11 @@
+package rollout
+
+import (
+	"testing"
+
+	docs "github.com/cuemby/warren/test/manual" // the tests have a variable manual
+)
+
+func TestDocumentationFigures(t *testing.T) {
+	docs.Says(t, "request-check", "waits up to {}", suspicionTime)
+}

@@ -1,0 +1,11 @@
+package scheduler
+
+import (
+	"testing"
+
+	"github.com/cuemby/warren/test/manual"
+)
+
+func TestDocumentationFigures(t *testing.T) {
+	manual.Says(t, "placement", "in the last {}, the service failed {} times", failureWindow, maxFailures)
+}

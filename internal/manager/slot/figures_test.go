@@ -1,0 +1,11 @@
+package slot
+
+import (
+	"testing"
+
+	"github.com/cuemby/warren/test/manual"
+)
+
+func TestDocumentationFigures(t *testing.T) {
+	manual.Says(t, "health-checks", "from {} up to {}", ShortestBackOff.Seconds(), LongestBackOff)
+}

@@ -1,0 +1,11 @@
+package registryclient
+
+import (
+	"testing"
+
+	"github.com/cuemby/warren/test/manual"
+)
+
+func TestDocumentationFigures(t *testing.T) {
+	manual.Says(t, "services", "the digest within {}", wholeTime)
+}

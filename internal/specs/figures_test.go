@@ -1,0 +1,17 @@
+package specs
+
+import (
+	"testing"
+
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/manual"
+)
+
+func TestDocumentationFigures(t *testing.T) {
+	retried := &warrenv1.ServiceSpec{Task: &warrenv1.TaskSpec{Restart: &warrenv1.RestartPolicy{MaxAttempts: new(uint32(1000))}}}
+	manual.Says(t, "backups", "keeps the last {} (`--keep`)", defaultKeptBackups)
+	manual.Says(t, "jobs", "the job fails after {} attempts. With a higher `--retries`, Warren tries up to {} times",
+		JobStartAttempts(nil), JobStartAttempts(retried))
+	manual.Says(t, "theft", "the last {} secrets of a node", maxReceivedSecrets)
+	manual.Says(t, "updates", "`--stop-grace-period` (default: {})", DefaultStopGrace)
+}
