@@ -115,7 +115,8 @@ func TestPullThatFillsDiskIsNotRepeated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if image, err = containerdlab.AddLayer(image, containerdlab.File{Header: tar.Header{Name: "same", Mode: 0o644}, Text: strings.Repeat("x", 60*mib)}); err != nil {
+	same := containerdlab.File{Header: tar.Header{Name: "same", Mode: 0o644}, Text: strings.Repeat("x", 60*mib)}
+	if image, err = containerdlab.AddLayer(image, same); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.Push("growing:1", image); err != nil {

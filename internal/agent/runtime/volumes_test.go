@@ -20,20 +20,23 @@ func volumeBench(t *testing.T) *bench {
 	t.Helper()
 	b := newBench(t)
 	dir := func(name string, mode int64, uid, gid int) containerdlab.File {
-		return containerdlab.File{Header: tar.Header{Name: name, Typeflag: tar.TypeDir, Mode: mode, Uid: uid, Gid: gid}, Text: ""}
+		return containerdlab.File{Header: tar.Header{Name: name, Typeflag: tar.TypeDir, Mode: mode, Uid: uid, Gid: gid}}
 	}
 	b.pullVariant("volumes:1", func(c *v1.Config) {
 		c.Volumes = map[string]struct{}{"/data": {}, "/empty/": {}, "/link": {}, "/missing/folder": {}}
 	},
 		dir("data/", 0o2770, 1000, 1001),
-		containerdlab.File{tar.Header{Name: "data/file", Mode: 0o640, Uid: 1000, Gid: 1001, PAXRecords: map[string]string{"SCHILY.xattr.user.colour": "blue"}}, "of the image\n"},
+		containerdlab.File{
+			Header: tar.Header{Name: "data/file", Mode: 0o640, Uid: 1000, Gid: 1001, PAXRecords: map[string]string{"SCHILY.xattr.user.colour": "blue"}},
+			Text:   "of the image\n",
+		},
 		dir("data/folder/", 0o755, 0, 0),
 		containerdlab.File{Header: tar.Header{Name: "data/folder/inner", Mode: 0o4755}, Text: "in a folder\n"},
-		containerdlab.File{Header: tar.Header{Name: "data/link", Typeflag: tar.TypeSymlink, Linkname: "folder/inner", Uid: 1000, Gid: 1001}, Text: ""},
+		containerdlab.File{Header: tar.Header{Name: "data/link", Typeflag: tar.TypeSymlink, Linkname: "folder/inner", Uid: 1000, Gid: 1001}},
 		dir("empty/", 0o1777, 0, 0),
 		dir("real/", 0o755, 1000, 1001),
 		containerdlab.File{Header: tar.Header{Name: "real/file", Mode: 0o644}, Text: "behind a link\n"},
-		containerdlab.File{Header: tar.Header{Name: "link", Typeflag: tar.TypeSymlink, Linkname: "/real"}, Text: ""},
+		containerdlab.File{Header: tar.Header{Name: "link", Typeflag: tar.TypeSymlink, Linkname: "/real"}},
 	)
 	return b
 }
