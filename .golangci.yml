@@ -1,5 +1,5 @@
 # golangci-lint's own defaults plus what catches real mistakes in a system of daemons. A linter that
-# argues about taste is not here.
+# argues about taste is not here. test/longlines limits the length of new lines.
 version: "2"
 
 run:
@@ -110,8 +110,12 @@ linters:
       - path: ^test/
         linters: [forbidigo]
         text: (log with slog|wait for the event)
-      - path: _test\.go$
+      - path: (_test\.go$|/apitest/)
         linters: [errcheck, misspell, noctx, unparam]
+      - path: _test\.go$
+        linters: [revive]
+        text: dot-imports
+        source: /apitest"$
       # Under testing/synctest a sleep is how a test says that time passes, and TestMain is a main.
       - path: _test\.go$
         linters: [forbidigo]

@@ -7,6 +7,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/cuemby/warren/internal/caller"
+	. "github.com/cuemby/warren/internal/manager/api/apitest"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -18,31 +19,31 @@ func TestNewLeaderChecksCallersInLatestState(t *testing.T) {
 	vera := &warrenv1.User{Meta: &warrenv1.Meta{Id: "vera"}, Role: warrenv1.Role_ROLE_OPERATOR, KeyDigest: key}
 	who := caller.Caller{Role: warrenv1.Role_ROLE_OPERATOR, Name: "vera", Key: key}
 
-	s := serve(t)
-	s.caller = who
-	s.member.learn = func() {
-		s.member.learn = nil
+	s := Serve(t)
+	s.Caller = who
+	s.Member.Learn = func() {
+		s.Member.Learn = nil
 		write(t, s, func(tx *state.Transaction) { tx.Create(vera) })
 	}
-	must(s, s.services.ListServices, &warrenv1.ListServicesRequest{})
+	Must(s, s.Services.ListServices, &warrenv1.ListServicesRequest{})
 
-	s = serve(t, vera)
-	s.caller = who
-	s.member.learn = func() {
-		s.member.learn = nil
-		write(t, s, func(tx *state.Transaction) { tx.Delete(s.store.Snapshot().User("vera")) })
+	s = Serve(t, vera)
+	s.Caller = who
+	s.Member.Learn = func() {
+		s.Member.Learn = nil
+		write(t, s, func(tx *state.Transaction) { tx.Delete(s.Store.Snapshot().User("vera")) })
 	}
-	_, err := call(s, s.services.CreateService, &warrenv1.CreateServiceRequest{Spec: spec("web")})
-	refused(t, err, connect.CodeUnauthenticated, "warrenctl user create")
-	if n := s.store.Snapshot().ServiceCount(); n != 0 {
+	_, err := Call(s, s.Services.CreateService, &warrenv1.CreateServiceRequest{Spec: Spec("web")})
+	Refused(t, err, connect.CodeUnauthenticated, "warrenctl user create")
+	if n := s.Store.Snapshot().ServiceCount(); n != 0 {
 		t.Errorf("%d services were created", n)
 	}
 }
 
-func write(t *testing.T, s *served, edit func(*state.Transaction)) {
+func write(t *testing.T, s *Server, edit func(*state.Transaction)) {
 	tx := state.New(time.Now())
 	edit(tx)
-	if results, err := s.proposer.Propose(t.Context(), tx); err != nil || results != nil {
+	if results, err := s.Proposer.Propose(t.Context(), tx); err != nil || results != nil {
 		t.Error(results, err)
 	}
 }

@@ -1,58 +1,30 @@
 package api_test
 
 import (
-	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
-	"strings"
 	"testing"
 
 	"connectrpc.com/connect/v2"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/cuemby/warren/internal/caller"
+	. "github.com/cuemby/warren/internal/manager/api/apitest"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// docker makes a request of Docker's API, and converts the answer to `into`, unless this is nil.
-func (s *served) docker(method, path, body string, into any) int {
-	s.t.Helper()
-	r, err := http.NewRequestWithContext(s.t.Context(), method, s.url+"/v1.45"+path, strings.NewReader(body))
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	response, err := s.http.Client().Do(r)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	defer response.Body.Close()
-	answer, err := io.ReadAll(response.Body)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	if response.StatusCode >= http.StatusBadRequest {
-		s.t.Logf("%s %s: %s", method, path, answer)
-	} else if into != nil {
-		if err := json.Unmarshal(answer, into); err != nil {
-			s.t.Fatalf("%s %s answered %s: %v", method, path, answer, err)
-		}
-	}
-	return response.StatusCode
-}
-
 // With TLS, Docker refuses clients without a certificate. Warren's port is also for machines that join.
 func TestAnonymousCallersOnlyPingDockerAPI(t *testing.T) {
-	s := serve(t)
+	s := Serve(t)
 	for role, want := range map[warrenv1.Role]int{warrenv1.Role_ROLE_ADMIN: http.StatusOK, warrenv1.Role_ROLE_ANONYMOUS: http.StatusUnauthorized} {
-		s.caller = caller.Caller{Role: role, Name: "root", Local: role == warrenv1.Role_ROLE_ADMIN}
+		s.Caller = caller.Caller{Role: role, Name: "root", Local: role == warrenv1.Role_ROLE_ADMIN}
 		for path, want := range map[string]int{"/_ping": http.StatusOK, "/version": want, "/info": want, "/services": want} {
-			if got := s.docker(http.MethodGet, path, "", nil); got != want {
+			if got := s.Docker(http.MethodGet, path, "", nil); got != want {
 				t.Errorf("%v: GET %s got %d, want %d", role, path, got, want)
 			}
 		}
-		response, err := s.http.Client().Head(s.url + "/_ping")
+		response, err := s.HTTP.Client().Head(s.URL + "/_ping")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -67,31 +39,31 @@ func TestAnonymousCallersOnlyPingDockerAPI(t *testing.T) {
 // (cli/command/stack/deploy_composefile.go of docker/cli).
 func TestStackUsersDeployConfigsThroughDockerAPI(t *testing.T) {
 	const spec = `{"Name": "shop_conf", "Data": "%s", "Labels": {"com.docker.stack.namespace": "shop"}}`
-	for _, role := range []warrenv1.Role{stackOperator, stackDeployer} {
+	for _, role := range []warrenv1.Role{StackOperator, StackDeployer} {
 		t.Run(role.String(), func(t *testing.T) {
-			s := serveSecrets(t, &warrenv1.Secret{Meta: &warrenv1.Meta{Id: "config/other"}, Spec: &warrenv1.SecretSpec{Kind: warrenv1.SecretKind_SECRET_KIND_CONFIG, Name: "other"}}, statetest.Node("n1"))
-			s.asStackUser(role)
-			if got := s.docker(http.MethodGet, "/configs/shop_conf", "", nil); got != http.StatusNotFound {
+			s := ServeSecrets(t, &warrenv1.Secret{Meta: &warrenv1.Meta{Id: "config/other"}, Spec: &warrenv1.SecretSpec{Kind: warrenv1.SecretKind_SECRET_KIND_CONFIG, Name: "other"}}, statetest.Node("n1"))
+			s.AsStackUser(role)
+			if got := s.Docker(http.MethodGet, "/configs/shop_conf", "", nil); got != http.StatusNotFound {
 				t.Errorf("a missing config: got %d", got)
 			}
-			if got := s.docker(http.MethodPost, "/configs/create", fmt.Sprintf(spec, "b25l"), nil); got != http.StatusCreated {
+			if got := s.Docker(http.MethodPost, "/configs/create", fmt.Sprintf(spec, "b25l"), nil); got != http.StatusCreated {
 				t.Errorf("create: got %d", got)
 			}
-			if got := s.docker(http.MethodGet, "/configs/other", "", nil); got != http.StatusNotFound {
+			if got := s.Docker(http.MethodGet, "/configs/other", "", nil); got != http.StatusNotFound {
 				t.Errorf("a config of others: got %d", got)
 			}
-			if role == stackDeployer { // creates the config again
+			if role == StackDeployer { // creates the config again
 				return
 			}
 			var read swarm.Config
-			if got := s.docker(http.MethodGet, "/configs/shop_conf", "", &read); got != http.StatusOK || string(read.Spec.Data) != "one" {
+			if got := s.Docker(http.MethodGet, "/configs/shop_conf", "", &read); got != http.StatusOK || string(read.Spec.Data) != "one" {
 				t.Errorf("inspect: got %d %+v", got, read)
 			}
-			if got := s.docker(http.MethodPost, fmt.Sprintf("/configs/%s/update?version=%d", read.ID, read.Version.Index), fmt.Sprintf(spec, "dHdv"), nil); got != http.StatusOK {
+			if got := s.Docker(http.MethodPost, fmt.Sprintf("/configs/%s/update?version=%d", read.ID, read.Version.Index), fmt.Sprintf(spec, "dHdv"), nil); got != http.StatusOK {
 				t.Errorf("update: got %d", got)
 			}
 			var all []swarm.Config
-			if got := s.docker(http.MethodGet, "/configs", "", &all); got != http.StatusOK || len(all) != 1 || string(all[0].Spec.Data) != "two" {
+			if got := s.Docker(http.MethodGet, "/configs", "", &all); got != http.StatusOK || len(all) != 1 || string(all[0].Spec.Data) != "two" {
 				t.Errorf("list: got %d %+v", got, all)
 			}
 		})
@@ -100,8 +72,8 @@ func TestStackUsersDeployConfigsThroughDockerAPI(t *testing.T) {
 
 // A leader of the first releases ignores DeleteStackRequest.only_empty and DeployStackRequest.part.
 func TestChangesThroughDockerAPIWaitForUpgrade(t *testing.T) {
-	s := serve(t)
-	editCluster(s, func(c *warrenv1.Cluster) { c.Format = 2 })
+	s := Serve(t)
+	EditCluster(s, func(c *warrenv1.Cluster) { c.Format = 2 })
 	const network = `{"Name": "back", "Driver": "overlay"}`
 	for _, c := range []struct {
 		method, path, body string
@@ -113,29 +85,29 @@ func TestChangesThroughDockerAPIWaitForUpgrade(t *testing.T) {
 		{http.MethodGet, "/networks", "", warrenv1.Role_ROLE_ADMIN, http.StatusOK},
 		{http.MethodPost, "/networks/create", network, warrenv1.Role_ROLE_ANONYMOUS, http.StatusUnauthorized},
 	} {
-		s.caller = caller.Caller{Role: c.role, Name: "root", Local: c.role == warrenv1.Role_ROLE_ADMIN}
-		if got := s.docker(c.method, c.path, c.body, nil); got != c.want {
+		s.Caller = caller.Caller{Role: c.role, Name: "root", Local: c.role == warrenv1.Role_ROLE_ADMIN}
+		if got := s.Docker(c.method, c.path, c.body, nil); got != c.want {
 			t.Errorf("%v: %s %s got %d, want %d", c.role, c.method, c.path, got, c.want)
 		}
 	}
-	s.caller = caller.Caller{Role: warrenv1.Role_ROLE_ADMIN, Name: "root", Local: true}
-	editCluster(s, func(c *warrenv1.Cluster) { c.Format = 3 })
-	if got := s.docker(http.MethodPost, "/networks/create", network, nil); got != http.StatusCreated {
+	s.Caller = caller.Caller{Role: warrenv1.Role_ROLE_ADMIN, Name: "root", Local: true}
+	EditCluster(s, func(c *warrenv1.Cluster) { c.Format = 3 })
+	if got := s.Docker(http.MethodPost, "/networks/create", network, nil); got != http.StatusCreated {
 		t.Errorf("after the upgrade: got %d", got)
 	}
 }
 
 // A leader of the first releases ignores --docker-socket, and agents of these releases mount the node's Docker.
 func TestDockerSocketNeedsUpgradedManagers(t *testing.T) {
-	s := serve(t)
-	editCluster(s, func(c *warrenv1.Cluster) { c.Format = 2 })
+	s := Serve(t)
+	EditCluster(s, func(c *warrenv1.Cluster) { c.Format = 2 })
 	read := func(s *warrenv1.ServiceSpec) {
 		s.Task.Container.DockerSocket = warrenv1.DockerSocket_DOCKER_SOCKET_READ
 	}
-	_, err := s.create("proxy", read)
-	refused(t, err, connect.CodeUnavailable, "--docker-socket")
-	_, err = s.create("report", asJob, read)
-	refused(t, err, connect.CodeUnavailable, "--docker-socket")
-	editCluster(s, func(c *warrenv1.Cluster) { c.Format = 3 })
-	s.created("proxy", read)
+	_, err := s.Create("proxy", read)
+	Refused(t, err, connect.CodeUnavailable, "--docker-socket")
+	_, err = s.Create("report", AsJob, read)
+	Refused(t, err, connect.CodeUnavailable, "--docker-socket")
+	EditCluster(s, func(c *warrenv1.Cluster) { c.Format = 3 })
+	s.Created("proxy", read)
 }

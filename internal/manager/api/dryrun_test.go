@@ -7,6 +7,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
+	. "github.com/cuemby/warren/internal/manager/api/apitest"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -33,9 +34,9 @@ func dryRun(t *testing.T, c warrenv1connect.ExplainServiceClient, procedure stri
 }
 
 func TestDryRunShowsChangesAndWritesNothing(t *testing.T) {
-	r := serveTLS(t, statetest.Node("n1"), statetest.Replicated("web", 1))
-	before := r.store.Snapshot().Index()
-	explain := warrenv1connect.NewExplainServiceClient(rpc.NewClient(r.locally(nil), "http://manager"))
+	r := ServeTLS(t, statetest.Node("n1"), statetest.Replicated("web", 1))
+	before := r.Store.Snapshot().Index()
+	explain := warrenv1connect.NewExplainServiceClient(rpc.NewClient(r.Locally(nil), "http://manager"))
 
 	var scaled warrenv1.ScaleServiceResponse
 	events, err := dryRun(t, explain, warrenv1connect.ServiceServiceScaleServiceProcedure, &warrenv1.ScaleServiceRequest{Ref: "web", Replicas: 3}, &scaled)
@@ -47,29 +48,29 @@ func TestDryRunShowsChangesAndWritesNothing(t *testing.T) {
 	if err != nil || len(events) != 1 || !deleted.GetService().GetRemoving() {
 		t.Errorf("got %q, %v, %v", events, &deleted, err)
 	}
-	if now := r.store.Snapshot().Index(); now != before {
+	if now := r.Store.Snapshot().Index(); now != before {
 		t.Errorf("the state has changed from version %d to %d", before, now)
 	}
 }
 
 func TestDryRunReturnsErrorOfRequest(t *testing.T) {
-	r := serveTLS(t, statetest.Node("n1"), statetest.Replicated("web", 1))
-	explain := warrenv1connect.NewExplainServiceClient(rpc.NewClient(r.locally(nil), "http://manager"))
+	r := ServeTLS(t, statetest.Node("n1"), statetest.Replicated("web", 1))
+	explain := warrenv1connect.NewExplainServiceClient(rpc.NewClient(r.Locally(nil), "http://manager"))
 	none := &warrenv1.DeleteServiceResponse{}
 	_, err := dryRun(t, explain, warrenv1connect.ServiceServiceDeleteServiceProcedure, &warrenv1.DeleteServiceRequest{Ref: "shop"}, none)
-	refused(t, err, connect.CodeNotFound, "shop")
+	Refused(t, err, connect.CodeNotFound, "shop")
 	_, err = dryRun(t, explain, warrenv1connect.ServiceServiceDeleteServiceProcedure, &warrenv1.DeleteServiceRequest{}, none)
-	refused(t, err, connect.CodeInvalidArgument, "ref: must not be empty")
+	Refused(t, err, connect.CodeInvalidArgument, "ref: must not be empty")
 	_, err = dryRun(t, explain, warrenv1connect.UserServiceCreateUserProcedure, &warrenv1.CreateUserRequest{}, none)
-	refused(t, err, connect.CodeFailedPrecondition, "UserService/CreateUser has no dry run")
+	Refused(t, err, connect.CodeFailedPrecondition, "UserService/CreateUser has no dry run")
 
 	// Streams change files on nodes.
 	for _, stream := range []string{warrenv1connect.VolumeServiceRestoreVolumeProcedure, warrenv1connect.VolumeServiceMoveVolumeProcedure} {
 		_, err = dryRun(t, explain, stream, &warrenv1.MoveVolumeRequest{Name: "data", To: "n1"}, none)
-		refused(t, err, connect.CodeFailedPrecondition, "has no dry run")
+		Refused(t, err, connect.CodeFailedPrecondition, "has no dry run")
 	}
 
-	vera := warrenv1connect.NewExplainServiceClient(rpc.NewClient(r.overTLS(r.user(warrenv1.Role_ROLE_VIEWER, "vera")), r.url()))
+	vera := warrenv1connect.NewExplainServiceClient(rpc.NewClient(r.OverTLS(r.User(warrenv1.Role_ROLE_VIEWER, "vera")), r.URL()))
 	_, err = dryRun(t, vera, warrenv1connect.ServiceServiceDeleteServiceProcedure, &warrenv1.DeleteServiceRequest{Ref: "web"}, none)
-	refused(t, err, connect.CodePermissionDenied, "DeleteService")
+	Refused(t, err, connect.CodePermissionDenied, "DeleteService")
 }

@@ -7,6 +7,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	. "github.com/cuemby/warren/internal/manager/api/apitest"
 	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
@@ -18,43 +19,43 @@ import (
 
 // away returns the key and the certificate of a node whose certificate has just expired. If `list` is
 // set, the state contains the node.
-func (r *realm) away(list bool) (*ecdsa.PrivateKey, *pki.Credentials) {
-	r.t.Helper()
-	key := newKey(r.t)
+func away(r *TLSServer, list bool) (*ecdsa.PrivateKey, *pki.Credentials) {
+	r.T.Helper()
+	key := NewKey(r.T)
 	name, err := pki.NameOf(&key.PublicKey)
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
 	if list {
-		statetest.Put(r.t, r.store, statetest.Node(name))
+		statetest.Put(r.T, r.Store, statetest.Node(name))
 	}
-	return key, r.expired(key, warrenv1.Role_ROLE_AGENT, name)
+	return key, expired(r, key, warrenv1.Role_ROLE_AGENT, name)
 }
 
-func (r *realm) expired(key *ecdsa.PrivateKey, role warrenv1.Role, name string) *pki.Credentials {
-	r.t.Helper()
-	grant, err := r.authority.Issue(&key.PublicKey, role, name, time.Now().Add(-authority.DefaultLife-time.Minute))
+func expired(r *TLSServer, key *ecdsa.PrivateKey, role warrenv1.Role, name string) *pki.Credentials {
+	r.T.Helper()
+	grant, err := r.Authority.Issue(&key.PublicKey, role, name, time.Now().Add(-authority.DefaultLife-time.Minute))
 	if err != nil {
-		r.t.Fatal(err)
+		r.T.Fatal(err)
 	}
-	return r.credentials(key, grant)
+	return r.Credentials(key, grant)
 }
 
 // renew requests a new certificate for a key, with the certificate of c.
-func (r *realm) renew(c *pki.Credentials, key *ecdsa.PrivateKey) (*warrenv1.RenewResponse, error) {
-	members := warrenv1connect.NewMembershipServiceClient(rpc.NewClient(r.overTLS(c), r.url()))
-	return members.Renew(r.t.Context(), &warrenv1.RenewRequest{Certificate: request(r.t, key)})
+func renew(r *TLSServer, c *pki.Credentials, key *ecdsa.PrivateKey) (*warrenv1.RenewResponse, error) {
+	members := warrenv1connect.NewMembershipServiceClient(rpc.NewClient(r.OverTLS(c), r.URL()))
+	return members.Renew(r.T.Context(), &warrenv1.RenewRequest{Certificate: NewRequest(r.T, key)})
 }
 
 func TestNodeReturnsAfterCertificateExpired(t *testing.T) {
-	r := serveTLS(t)
-	key, mine := r.away(true)
-	if err := r.authority.Rotate(t.Context()); err != nil { // the replacement of the CA waits for the node
+	r := ServeTLS(t)
+	key, mine := away(r, true)
+	if err := r.Authority.Rotate(t.Context()); err != nil { // the replacement of the CA waits for the node
 		t.Fatal(err)
 	}
-	_, err := warrenv1connect.NewSessionServiceClient(rpc.NewClient(r.overTLS(mine), r.url())).GetRegistryLogin(t.Context(), &warrenv1.GetRegistryLoginRequest{Registry: "docker.io"})
-	refused(t, err, connect.CodeUnauthenticated, "the certificate has expired")
-	renewed, err := r.renew(mine, key)
+	_, err := warrenv1connect.NewSessionServiceClient(rpc.NewClient(r.OverTLS(mine), r.URL())).GetRegistryLogin(t.Context(), &warrenv1.GetRegistryLoginRequest{Registry: "docker.io"})
+	Refused(t, err, connect.CodeUnauthenticated, "the certificate has expired")
+	renewed, err := renew(r, mine, key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,33 +66,33 @@ func TestNodeReturnsAfterCertificateExpired(t *testing.T) {
 }
 
 func TestExpiredCertificateNotRenewed(t *testing.T) {
-	r := serveTLS(t)
-	_, err := r.renew(r.expired(newKey(t), warrenv1.Role_ROLE_MANAGER, "m2"), newKey(t))
-	refused(t, err, connect.CodeUnauthenticated, "the certificate has expired")
+	r := ServeTLS(t)
+	_, err := renew(r, expired(r, NewKey(t), warrenv1.Role_ROLE_MANAGER, "m2"), NewKey(t))
+	Refused(t, err, connect.CodeUnauthenticated, "the certificate has expired")
 
-	key, unlisted := r.away(false) // it was removed so long ago that the state has no record of it
-	_, err = r.renew(unlisted, key)
-	refused(t, err, connect.CodeUnauthenticated, "was removed from the cluster", "join again")
+	key, unlisted := away(r, false) // it was removed so long ago that the state has no record of it
+	_, err = renew(r, unlisted, key)
+	Refused(t, err, connect.CodeUnauthenticated, "was removed from the cluster", "join again")
 
-	key, removed := r.away(true)
-	r.write(func(tr *state.Transaction, s state.Snapshot) {
+	key, removed := away(r, true)
+	r.Write(func(tr *state.Transaction, s state.Snapshot) {
 		authority.Remove(tr, s, removed.Identity().Name, time.Now())
 	})
-	_, err = r.renew(removed, key)
-	refused(t, err, connect.CodeUnauthenticated, "was removed from the cluster")
+	_, err = renew(r, removed, key)
+	Refused(t, err, connect.CodeUnauthenticated, "was removed from the cluster")
 
 	// Somebody who has stolen the CA's key can issue a certificate with the name of the node.
-	_, listed := r.away(true)
-	thief := newKey(t)
-	_, err = r.renew(r.expired(thief, warrenv1.Role_ROLE_AGENT, listed.Identity().Name), thief)
-	refused(t, err, connect.CodeInvalidArgument, "only renewed for the node's first key")
-	_, err = r.renew(listed, thief)
-	refused(t, err, connect.CodeInvalidArgument, "only renewed for the node's first key")
+	_, listed := away(r, true)
+	thief := NewKey(t)
+	_, err = renew(r, expired(r, thief, warrenv1.Role_ROLE_AGENT, listed.Identity().Name), thief)
+	Refused(t, err, connect.CodeInvalidArgument, "only renewed for the node's first key")
+	_, err = renew(r, listed, thief)
+	Refused(t, err, connect.CodeInvalidArgument, "only renewed for the node's first key")
 
-	key, mine := r.away(true)
-	r.write(func(tr *state.Transaction, s state.Snapshot) {
+	key, mine := away(r, true)
+	r.Write(func(tr *state.Transaction, s state.Snapshot) {
 		state.Update(tr, s.Cluster(), func(c *warrenv1.Cluster) { c.Spec.RefuseExpiredNodes = true })
 	})
-	_, err = r.renew(mine, key)
-	refused(t, err, connect.CodeUnauthenticated, "does not renew expired certificates", "warrenctl cluster update --expired-nodes renew")
+	_, err = renew(r, mine, key)
+	Refused(t, err, connect.CodeUnauthenticated, "does not renew expired certificates", "warrenctl cluster update --expired-nodes renew")
 }

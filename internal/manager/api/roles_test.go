@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -21,6 +23,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/cuemby/warren/internal/access"
+	. "github.com/cuemby/warren/internal/manager/api/apitest"
 	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
@@ -51,7 +54,7 @@ type visitor struct {
 }
 
 // visitors returns one caller of each kind.
-func visitors(t *testing.T, r *realm) []visitor {
+func visitors(t *testing.T, r *TLSServer) []visitor {
 	const (
 		anonymous = warrenv1.Role_ROLE_ANONYMOUS
 		agent     = warrenv1.Role_ROLE_AGENT
@@ -61,48 +64,48 @@ func visitors(t *testing.T, r *realm) []visitor {
 		admin     = warrenv1.Role_ROLE_ADMIN
 	)
 	now := time.Now()
-	removedAgent, removedManager := r.member(agent, "gone", now), r.member(manager, "gone2", now)
-	r.write(func(t *state.Transaction, s state.Snapshot) { authority.Remove(t, s, "gone", now) })
-	r.write(func(t *state.Transaction, s state.Snapshot) { authority.Remove(t, s, "gone2", now) })
-	removedUser, demoted, replaced := r.user(admin, "rita"), r.user(admin, "dora"), r.user(admin, "kim")
-	r.write(func(t *state.Transaction, s state.Snapshot) {
+	removedAgent, removedManager := r.Member(agent, "gone", now), r.Member(manager, "gone2", now)
+	r.Write(func(t *state.Transaction, s state.Snapshot) { authority.Remove(t, s, "gone", now) })
+	r.Write(func(t *state.Transaction, s state.Snapshot) { authority.Remove(t, s, "gone2", now) })
+	removedUser, demoted, replaced := r.User(admin, "rita"), r.User(admin, "dora"), r.User(admin, "kim")
+	r.Write(func(t *state.Transaction, s state.Snapshot) {
 		t.Delete(s.User("rita"))
 		state.Update(t, s.User("dora"), func(u *warrenv1.User) { u.Role = viewer })
 		state.Update(t, s.User("kim"), func(u *warrenv1.User) { u.KeyDigest = make([]byte, 32) })
 	})
-	url := r.url()
+	url := r.URL()
 	all := []visitor{
-		{name: "nobody", http: r.overTLS(nil), url: url, role: anonymous},
-		{name: "admin of another cluster", http: r.overTLS(foreign(t)), url: url, role: anonymous},
-		{name: "manager whose certificate has expired", http: r.overTLS(r.member(manager, "late", now.Add(-60*24*time.Hour))), url: url, role: anonymous},
-		{name: "agent whose certificate is not valid yet", http: r.overTLS(r.member(agent, "early", now.Add(24*time.Hour))), url: url, role: anonymous},
-		{name: "agent", http: r.overTLS(r.member(agent, "n1", now)), url: url, role: agent},
-		{name: "manager", http: r.overTLS(r.member(manager, "m2", now)), url: url, role: manager},
-		{name: "viewer", http: r.overTLS(r.user(viewer, "vera")), url: url, role: viewer},
-		{name: "operator", http: r.overTLS(r.user(operator, "olga")), url: url, role: operator},
-		{name: "admin", http: r.overTLS(r.user(admin, "anna")), url: url, role: admin},
-		{name: "removed agent", http: r.overTLS(removedAgent), url: url, banned: true},
-		{name: "removed manager", http: r.overTLS(removedManager), url: url, banned: true},
-		{name: "removed user", http: r.overTLS(removedUser), url: url, banned: true},
-		{name: "user whose role has changed", http: r.overTLS(demoted), url: url, banned: true},
-		{name: "user whose key was replaced", http: r.overTLS(replaced), url: url, banned: true},
-		{name: "unknown user", http: r.overTLS(r.member(admin, "nemo", now)), url: url, banned: true},
-		{name: "root on the machine", http: r.locally(nil), url: "http://manager", role: admin, local: true},
+		{name: "nobody", http: r.OverTLS(nil), url: url, role: anonymous},
+		{name: "admin of another cluster", http: r.OverTLS(foreign(t)), url: url, role: anonymous},
+		{name: "manager whose certificate has expired", http: r.OverTLS(r.Member(manager, "late", now.Add(-60*24*time.Hour))), url: url, role: anonymous},
+		{name: "agent whose certificate is not valid yet", http: r.OverTLS(r.Member(agent, "early", now.Add(24*time.Hour))), url: url, role: anonymous},
+		{name: "agent", http: r.OverTLS(r.Member(agent, "n1", now)), url: url, role: agent},
+		{name: "manager", http: r.OverTLS(r.Member(manager, "m2", now)), url: url, role: manager},
+		{name: "viewer", http: r.OverTLS(r.User(viewer, "vera")), url: url, role: viewer},
+		{name: "operator", http: r.OverTLS(r.User(operator, "olga")), url: url, role: operator},
+		{name: "admin", http: r.OverTLS(r.User(admin, "anna")), url: url, role: admin},
+		{name: "removed agent", http: r.OverTLS(removedAgent), url: url, banned: true},
+		{name: "removed manager", http: r.OverTLS(removedManager), url: url, banned: true},
+		{name: "removed user", http: r.OverTLS(removedUser), url: url, banned: true},
+		{name: "user whose role has changed", http: r.OverTLS(demoted), url: url, banned: true},
+		{name: "user whose key was replaced", http: r.OverTLS(replaced), url: url, banned: true},
+		{name: "unknown user", http: r.OverTLS(r.Member(admin, "nemo", now)), url: url, banned: true},
+		{name: "root on the machine", http: r.Locally(nil), url: "http://manager", role: admin, local: true},
 	}
 	if os.Geteuid() == 0 { // only root can act as another account
-		if err := os.Chmod(r.socket, 0o666); err != nil {
+		if err := os.Chmod(r.Socket, 0o666); err != nil {
 			t.Fatal(err)
 		}
-		if err := openUp(r.socket); err != nil {
+		if err := openUp(r.Socket); err != nil {
 			t.Fatal(err)
 		}
-		all = append(all, visitor{name: "another account of the machine", http: r.locally(dialAsNobody), url: "http://manager", role: anonymous})
+		all = append(all, visitor{name: "another account of the machine", http: r.Locally(dialAsNobody), url: "http://manager", role: anonymous})
 	}
 	return all
 }
 
 func TestEveryRPCAllowsOnlyItsRoles(t *testing.T) {
-	r := serveTLS(t, statetest.Node("n1"))
+	r := ServeTLS(t, statetest.Node("n1"))
 	for _, v := range visitors(t, r) {
 		t.Run(v.name, func(t *testing.T) {
 			for method := range access.Methods() {
@@ -131,14 +134,14 @@ func (v visitor) mayCall(declared *warrenv1.Access) bool {
 }
 
 func TestAPIReturnsNotFoundForUnknownPath(t *testing.T) {
-	r := serveTLS(t)
+	r := ServeTLS(t)
 	for path, status := range map[string]int{
 		"/warren.v1.NodeService/Nope": http.StatusNotImplemented, // gRPC's answer to an unknown method
 		"/warren.v1.Nope/Nope":        http.StatusNotFound, "/debug/pprof/": http.StatusNotFound, "/": http.StatusNotFound,
 	} {
-		client, url := r.locally(nil), "http://manager"
+		client, url := r.Locally(nil), "http://manager"
 		if path == "/debug/pprof/" { // served on the unix socket only
-			client, url = r.overTLS(nil), r.url()
+			client, url = r.OverTLS(nil), r.URL()
 		}
 		res, err := client.Post(url+path, "application/proto", nil)
 		if err != nil {
@@ -152,19 +155,19 @@ func TestAPIReturnsNotFoundForUnknownPath(t *testing.T) {
 }
 
 func TestOnlyManagersMayForwardCalls(t *testing.T) {
-	r := serveTLS(t)
+	r := ServeTLS(t)
 	header := func(role string) http.Header {
 		return http.Header{"Warren-Caller": {encoded(map[string]any{"Role": role, "Name": "root", "Local": true})}}
 	}
 	node := warrenv1connect.NodeServiceListNodesProcedure
 	call := func(c *pki.Credentials, h http.Header) int {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, r.url()+node, nil)
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, r.URL()+node, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		req.Header = h
 		req.Header.Set("Content-Type", "application/proto")
-		res, err := r.overTLS(c).Do(req)
+		res, err := r.OverTLS(c).Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -174,10 +177,10 @@ func TestOnlyManagersMayForwardCalls(t *testing.T) {
 	if got := call(nil, header("admin")); got != http.StatusUnauthorized {
 		t.Errorf("an anonymous caller who claims to be root: %d", got)
 	}
-	if got := call(r.member(warrenv1.Role_ROLE_AGENT, "n1", time.Now()), header("admin")); got != http.StatusForbidden {
+	if got := call(r.Member(warrenv1.Role_ROLE_AGENT, "n1", time.Now()), header("admin")); got != http.StatusForbidden {
 		t.Errorf("an agent that claims to be root: %d", got)
 	}
-	manager := r.member(warrenv1.Role_ROLE_MANAGER, "m2", time.Now())
+	manager := r.Member(warrenv1.Role_ROLE_MANAGER, "m2", time.Now())
 	if got := call(manager, header("admin")); got != http.StatusOK {
 		t.Errorf("a manager that forwards a call of root: %d", got)
 	}
@@ -193,9 +196,9 @@ const (
 )
 
 func TestAgentCannotActForAnotherNode(t *testing.T) {
-	r := serveTLS(t, statetest.Node(ownNode), statetest.Node(otherNode))
+	r := ServeTLS(t, statetest.Node(ownNode), statetest.Node(otherNode))
 	agentOf := func(node string) warrenv1connect.SessionServiceClient {
-		return warrenv1connect.NewSessionServiceClient(rpc.NewClient(r.overTLS(r.member(warrenv1.Role_ROLE_AGENT, node, time.Now())), r.url()))
+		return warrenv1connect.NewSessionServiceClient(rpc.NewClient(r.OverTLS(r.Member(warrenv1.Role_ROLE_AGENT, node, time.Now())), r.URL()))
 	}
 	own, thief := agentOf(ownNode), agentOf(otherNode)
 	attend := func(c warrenv1connect.SessionServiceClient, node string) warrenv1connect.SessionServiceAttendClientStream {
@@ -210,13 +213,13 @@ func TestAgentCannotActForAnotherNode(t *testing.T) {
 		return stream
 	}
 	_, err := attend(thief, ownNode).Receive()
-	refused(t, err, connect.CodePermissionDenied, "cannot be used for node "+ownNode)
+	Refused(t, err, connect.CodePermissionDenied, "cannot be used for node "+ownNode)
 
 	session := attend(own, ownNode)
 	opened := make(chan error)
 	go func() {
 		ask := &warrenv1.OpenStream{Purpose: &warrenv1.OpenStream_Logs{Logs: &warrenv1.LogsPurpose{TaskId: "t1"}}}
-		stream, err := r.exchange.Open(t.Context(), ownNode, ask)
+		stream, err := r.Exchange.Open(t.Context(), ownNode, ask)
 		if err == nil {
 			stream.Close()
 		}
@@ -241,7 +244,7 @@ func TestAgentCannotActForAnotherNode(t *testing.T) {
 		return stream
 	}
 	_, err = relay(thief).Receive()
-	refused(t, err, connect.CodeNotFound, "no stream of this id")
+	Refused(t, err, connect.CodeNotFound, "no stream of this id")
 	relay(own)
 	if err := <-opened; err != nil {
 		t.Errorf("a session for its own node: %v", err)
@@ -249,21 +252,21 @@ func TestAgentCannotActForAnotherNode(t *testing.T) {
 }
 
 func TestStreamEndsWhenUserIsRemoved(t *testing.T) {
-	r := serveTLS(t, statetest.Replicated("web", 1))
-	vera := r.user(warrenv1.Role_ROLE_VIEWER, "vera")
-	stream, err := rpctest.Read(warrenv1connect.NewServiceServiceClient(rpc.NewClient(r.overTLS(vera), r.url())).WatchService(t.Context(), &warrenv1.WatchServiceRequest{Ref: "web"}))
+	r := ServeTLS(t, statetest.Replicated("web", 1))
+	vera := r.User(warrenv1.Role_ROLE_VIEWER, "vera")
+	stream, err := rpctest.Read(warrenv1connect.NewServiceServiceClient(rpc.NewClient(r.OverTLS(vera), r.URL())).WatchService(t.Context(), &warrenv1.WatchServiceRequest{Ref: "web"}))
 	if err != nil || !stream.Receive() {
 		t.Fatal(err, stream.Err())
 	}
 	defer stream.Close()
-	r.write(func(t *state.Transaction, s state.Snapshot) { t.Delete(s.User("vera")) })
-	r.write(func(t *state.Transaction, s state.Snapshot) {
+	r.Write(func(t *state.Transaction, s state.Snapshot) { t.Delete(s.User("vera")) })
+	r.Write(func(t *state.Transaction, s state.Snapshot) {
 		state.Update(t, s.ServiceByName("web"), func(s *warrenv1.Service) { s.Spec.Labels = map[string]string{"secret": "plan"} })
 	})
 	if stream.Receive() {
 		t.Fatalf("told %v", stream.Msg())
 	}
-	refused(t, stream.Err(), connect.CodeUnauthenticated, "warrenctl user create")
+	Refused(t, stream.Err(), connect.CodeUnauthenticated, "warrenctl user create")
 }
 
 // foreign returns the credentials of an administrator of another cluster with the same name.
@@ -273,7 +276,7 @@ func foreign(t *testing.T) *pki.Credentials {
 	if err != nil {
 		t.Fatal(err)
 	}
-	key := newKey(t)
+	key := NewKey(t)
 	who := pki.Identity{Cluster: statetest.ClusterID, Role: warrenv1.Role_ROLE_ADMIN, Name: "anna"}
 	certificate, err := ca.Issue(&key.PublicKey, who, time.Hour, time.Now())
 	if err != nil {
@@ -383,4 +386,20 @@ func dialAsNobody(path string) (net.Conn, error) {
 	f := os.NewFile(uintptr(fd), path)
 	defer f.Close()
 	return net.FileConn(f)
+}
+
+func encoded(v any) string {
+	text, _ := json.Marshal(v)
+	return base64.StdEncoding.EncodeToString(text)
+}
+
+// openUp lets every account of the machine enter the folders that contain the file at path. A test
+// needs this to connect to the API's unix socket as another account.
+func openUp(path string) error {
+	for dir := filepath.Dir(path); dir != os.TempDir() && dir != "/"; dir = filepath.Dir(dir) {
+		if err := os.Chmod(dir, 0o755); err != nil {
+			return err
+		}
+	}
+	return nil
 }

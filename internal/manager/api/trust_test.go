@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/cuemby/warren/internal/caller"
+	. "github.com/cuemby/warren/internal/manager/api/apitest"
 	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/rpc"
@@ -18,16 +19,16 @@ import (
 )
 
 // serveTrust returns the API of a cluster that has a CA.
-func serveTrust(t *testing.T) (*served, warrenv1connect.TrustServiceClient) {
+func serveTrust(t *testing.T) (*Server, warrenv1connect.TrustServiceClient) {
 	t.Helper()
 	key := authority.NewKey()
 	kept, err := authority.Create(statetest.ClusterID, key, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := serve(t, kept)
-	s.ca.SetKey(key)
-	return s, warrenv1connect.NewTrustServiceClient(rpc.NewClient(s.http.Client(), s.url))
+	s := Serve(t, kept)
+	s.CA.SetKey(key)
+	return s, warrenv1connect.NewTrustServiceClient(rpc.NewClient(s.HTTP.Client(), s.URL))
 }
 
 func TestWatchTrustReportsCARotationProgress(t *testing.T) {
@@ -47,13 +48,13 @@ func TestWatchTrustReportsCARotationProgress(t *testing.T) {
 	if got := next(); len(got.GetAuthorities()) != 1 || got.GetRotationStartedAt() != nil {
 		t.Errorf("first message: %v", got)
 	}
-	statetest.Put(t, s.store, &statev1.Member{Meta: &warrenv1.Meta{Id: "m1"}}, &statev1.Member{Meta: &warrenv1.Meta{Id: "m2"}}, statetest.Node("n1"))
+	statetest.Put(t, s.Store, &statev1.Member{Meta: &warrenv1.Meta{Id: "m1"}}, &statev1.Member{Meta: &warrenv1.Meta{Id: "m2"}}, statetest.Node("n1"))
 
-	begun := must(s, trust.RotateCA, &warrenv1.RotateCARequest{}).GetTrust()
+	begun := Must(s, trust.RotateCA, &warrenv1.RotateCARequest{}).GetTrust()
 	if len(begun.GetAuthorities()) != 2 || len(begun.GetPending()) != 3 {
 		t.Errorf("after the start: %v", begun)
 	}
-	if again := must(s, trust.RotateCA, &warrenv1.RotateCARequest{}).GetTrust(); again.GetAuthorities()[0].GetDigest() != begun.GetAuthorities()[0].GetDigest() {
+	if again := Must(s, trust.RotateCA, &warrenv1.RotateCARequest{}).GetTrust(); again.GetAuthorities()[0].GetDigest() != begun.GetAuthorities()[0].GetDigest() {
 		t.Error("asked for again it begins anew")
 	}
 	issuer := begun.GetAuthorities()[0].GetDigest()
@@ -66,12 +67,12 @@ func TestWatchTrustReportsCARotationProgress(t *testing.T) {
 		t.Errorf("members that are down: %v", p)
 	}
 	// Changes of other objects, such as services, cause no message of WatchTrust.
-	statetest.Put(t, s.store, statetest.Replicated("web", 1), statetest.Node("n1", func(n *warrenv1.Node) { n.Status.Message = "x" }))
-	statetest.Put(t, s.store, statetest.Node("n1", func(n *warrenv1.Node) { n.Status.Issuer = issuer }))
+	statetest.Put(t, s.Store, statetest.Replicated("web", 1), statetest.Node("n1", func(n *warrenv1.Node) { n.Status.Message = "x" }))
+	statetest.Put(t, s.Store, statetest.Node("n1", func(n *warrenv1.Node) { n.Status.Issuer = issuer }))
 	if got := next(); got.GetRenewed() != 1 || len(got.GetPending()) != 2 {
 		t.Errorf("after one member renewed: %v", got)
 	}
-	statetest.Put(t, s.store, &statev1.Member{Meta: &warrenv1.Meta{Id: "m1"}, Issuer: issuer}, &statev1.Member{Meta: &warrenv1.Meta{Id: "m2"}, Issuer: issuer})
+	statetest.Put(t, s.Store, &statev1.Member{Meta: &warrenv1.Meta{Id: "m1"}, Issuer: issuer}, &statev1.Member{Meta: &warrenv1.Meta{Id: "m2"}, Issuer: issuer})
 	for got = next(); len(got.GetPending()) > 0; got = next() {
 	}
 	if got.GetRenewed() != 3 {
@@ -89,7 +90,7 @@ func TestWatchTrustStreamEndsOnManagerShutdown(t *testing.T) {
 	if !stream.Receive() {
 		t.Fatal(stream.Err())
 	}
-	s.close()
+	s.Close()
 	if stream.Receive() || connect.CodeOf(stream.Err()) != connect.CodeUnavailable {
 		t.Errorf("the stream ends with %v", stream.Err())
 	}
@@ -98,11 +99,11 @@ func TestWatchTrustStreamEndsOnManagerShutdown(t *testing.T) {
 func TestClusterRemembersLongerCertificateLifetime(t *testing.T) {
 	s, _ := serveTrust(t)
 	set := func(life time.Duration) {
-		must(s, s.clusters.UpdateCluster, &warrenv1.UpdateClusterRequest{Spec: &warrenv1.ClusterSpec{CertificateLife: durationpb.New(life)}})
+		Must(s, s.Clusters.UpdateCluster, &warrenv1.UpdateClusterRequest{Spec: &warrenv1.ClusterSpec{CertificateLife: durationpb.New(life)}})
 	}
 	set(365 * 24 * time.Hour)
 	set(time.Hour)
-	if until := s.store.Snapshot().Authority().GetLongerLivedUntil().AsTime(); time.Until(until) < 364*24*time.Hour {
+	if until := s.Store.Snapshot().Authority().GetLongerLivedUntil().AsTime(); time.Until(until) < 364*24*time.Hour {
 		t.Errorf("remembered until %v", until)
 	}
 }
@@ -111,15 +112,15 @@ func TestClusterRemembersLongerCertificateLifetime(t *testing.T) {
 // comes from root on its own machine.
 func TestRemovedManagerCannotForwardCalls(t *testing.T) {
 	s, trust := serveTrust(t)
-	statetest.Put(t, s.store, func() *statev1.Authority {
-		kept := s.store.Snapshot().Authority()
+	statetest.Put(t, s.Store, func() *statev1.Authority {
+		kept := s.Store.Snapshot().Authority()
 		return &statev1.Authority{Meta: kept.GetMeta(), Roots: kept.GetRoots(), SealedKey: kept.GetSealedKey(), Removed: []*statev1.RemovedMember{{Name: "m2"}}}
 	}())
 	for _, role := range []warrenv1.Role{warrenv1.Role_ROLE_ADMIN, warrenv1.Role_ROLE_AGENT, warrenv1.Role_ROLE_ANONYMOUS} {
-		s.caller = caller.Caller{Role: role, Name: "root", Local: true, Via: "m2"}
-		_, err := call(s, trust.RotateCA, &warrenv1.RotateCARequest{})
-		refused(t, err, connect.CodeUnauthenticated, "was removed")
+		s.Caller = caller.Caller{Role: role, Name: "root", Local: true, Via: "m2"}
+		_, err := Call(s, trust.RotateCA, &warrenv1.RotateCARequest{})
+		Refused(t, err, connect.CodeUnauthenticated, "was removed")
 	}
-	s.caller = caller.Caller{Role: warrenv1.Role_ROLE_ADMIN, Name: "root", Local: true, Via: "m1"}
-	must(s, trust.RotateCA, &warrenv1.RotateCARequest{})
+	s.Caller = caller.Caller{Role: warrenv1.Role_ROLE_ADMIN, Name: "root", Local: true, Via: "m1"}
+	Must(s, trust.RotateCA, &warrenv1.RotateCARequest{})
 }

@@ -7,8 +7,11 @@
 //	defer m.Close()
 //	server := httptest.NewServer(m) // calls are made by root on the manager's machine
 //
-// A test can also run control loops and agents, which read Store and write with Proposer. Only tests
-// may import this package.
+// A test can also run control loops and agents, which read Store and write with Proposer.
+//
+// The tests of the rules for requests use Serve, which has a client for each service of the API, or
+// ServeTLS, which identifies callers by their certificates. They import this package with a dot,
+// because almost each of their lines uses it. Only tests may import this package.
 package apitest
 
 import (
