@@ -5,14 +5,19 @@ import (
 	"net"
 	"net/mail"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/cuemby/warren/internal/outbound"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
+
+// heloName matches a host name, or an address in brackets (RFC 5321, section 4.1.3).
+var heloName = regexp.MustCompile(`^([A-Za-z0-9][A-Za-z0-9.-]*|\[(IPv6:)?[0-9A-Fa-f.:]+\])$`)
 
 // CheckReceiver checks the settings of a receiver of alerts, without the value of its secret. `path` is
 // the field of the request that contains the receiver.
@@ -36,10 +41,16 @@ func CheckReceiver(r *warrenv1.AlertReceiver, path string) (broken []reason.Prob
 		add("email.server", "e-mail needs the SMTP server as HOST:PORT, such as smtp.example.com:587")
 	}
 	const notAddress = "%q is not an e-mail address"
-	if _, err := mail.ParseAddress(email.GetTo()); err != nil {
+	if to, err := mail.ParseAddressList(email.GetTo()); err != nil || len(to) == 0 {
 		add("email.to", fmt.Sprintf(notAddress, texts.Shorten(email.GetTo(), 80)))
 	} else if _, err := mail.ParseAddress(email.GetFrom()); err != nil {
 		add("email.from", fmt.Sprintf(notAddress, texts.Shorten(email.GetFrom(), 80)))
+	}
+	if email.GetUser() != "" && email.GetTls() == warrenv1.SmtpTls_SMTP_TLS_NONE {
+		add("email.tls", "a password is sent only over TLS: choose starttls or implicit")
+	}
+	if helo := email.GetHelo(); helo != "" && !heloName.MatchString(helo) {
+		add("email.helo", "must be a host name, such as m1.example.com")
 	}
 	return broken
 }
@@ -59,8 +70,12 @@ func CheckReceiverValue(r *warrenv1.AlertReceiver, value []byte) string {
 		}
 	default:
 		u, err := url.Parse(text)
+		// Without a login, an @ after the host and its port is probably a part of the path.
+		if outbound.AmbiguousURL(text) && (err != nil || u.User != nil) {
+			return "the URL is ambiguous: " + outbound.EscapeLogin
+		}
 		if err != nil || u.Hostname() == "" || u.Scheme != "https" && u.Scheme != "http" {
-			return "the receiver needs a URL that begins with https://"
+			return "the receiver needs a valid URL that begins with https:// or http://"
 		}
 		if r.GetKind() == warrenv1.AlertKind_ALERT_KIND_NTFY && strings.Trim(u.Path, "/") == "" {
 			return "the URL has no topic: it must look like https://ntfy.sh/TOPIC"

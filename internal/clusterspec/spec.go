@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/cuemby/warren/internal/outbound"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/texts"
@@ -62,7 +63,8 @@ func Check(spec *warrenv1.ClusterSpec) (broken []reason.Problem) {
 			"must be at least twice the heartbeat interval ("+interval.String()+"), or one late heartbeat would mark a node as down",
 			"spec", "node_grace"))
 	}
-	return slices.Concat(broken, checkNetwork(spec.GetNetwork()), checkTrustedProxies(spec.GetTrustedProxies()), checkAcme(spec.GetAcme()))
+	return slices.Concat(broken, checkNetwork(spec.GetNetwork()), checkTrustedProxies(spec.GetTrustedProxies()), checkAcme(spec.GetAcme()),
+		checkTrustedCAs(spec.GetTrustedCas()))
 }
 
 // checkTrustedProxies checks the addresses of proxies. A range with all addresses is refused,
@@ -90,7 +92,8 @@ func checkAcme(a *warrenv1.AcmeSettings) []reason.Problem {
 		broken = append(broken, reason.NewProblem("acme.email", fmt.Sprintf("%q is not an e-mail address: write for example ops@example.com", a.GetEmail()), "spec.acme.email"))
 	}
 	if a.GetDirectory() != "" && !IsSecureURL(a.GetDirectory()) {
-		broken = append(broken, reason.NewProblem("acme.directory", fmt.Sprintf("%q is not the https URL of an ACME directory, such as https://acme-v02.api.letsencrypt.org/directory", a.GetDirectory()), "spec.acme.directory"))
+		const text = "%q is not the https URL of an ACME directory, such as https://acme-v02.api.letsencrypt.org/directory"
+		broken = append(broken, reason.NewProblem("acme.directory", fmt.Sprintf(text, outbound.RedactURL(a.GetDirectory())), "spec.acme.directory"))
 	}
 	return broken
 }
@@ -99,7 +102,7 @@ func checkAcme(a *warrenv1.AcmeSettings) []reason.Problem {
 // which is useful for tests, needs no TLS.
 func IsSecureURL(text string) bool {
 	u, err := url.Parse(text)
-	if err != nil || u.Hostname() == "" || u.User != nil || u.Fragment != "" {
+	if err != nil || u.Hostname() == "" || u.User != nil || u.Fragment != "" || outbound.AmbiguousURL(text) {
 		return false
 	}
 	addr, err := netip.ParseAddr(u.Hostname())

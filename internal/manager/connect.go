@@ -113,7 +113,7 @@ func (m *Manager) newHandler() (handler http.Handler, err error) {
 	}
 	m.exchange = relay.New(m.dispatcher)
 	m.dispatcher.DetectCopies(m.exchange.Alive)
-	m.newerImages = newerimages.NewChecker(imageops.ClusterLogins(m.store, m.authority))
+	m.newerImages = newerimages.NewChecker(imageops.ClusterLogins(m.store, m.authority), m.store.TrustedCAs)
 	options := api.Options{
 		Store:      m.store,
 		Proposer:   m.proposer("api"),

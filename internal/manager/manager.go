@@ -90,6 +90,7 @@ func New(ctx context.Context, o Options) (*Manager, error) {
 	m := &Manager{options: o, logger: o.Logger}
 	if o.Tracing.On() {
 		var err error
+		o.Tracing.CAs = func() []string { return m.store.TrustedCAs() } // connect creates the store before the first span
 		if m.tracer, err = tracing.Start(ctx, o.Tracing, o.Logger); err != nil {
 			return nil, err
 		}

@@ -15,6 +15,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/containerd/log"
 	"github.com/sirupsen/logrus"
+
+	"github.com/cuemby/warren/internal/outbound"
 )
 
 // DefaultDirs are the folders in which containerd and Docker look for the settings of registries.
@@ -32,6 +34,8 @@ type Access struct {
 	// Insecure contains the registries that may be used without TLS, or with an invalid
 	// certificate.
 	Insecure Insecure
+	// CAs are PEM certificates that all registries may use, in addition to those in Dirs.
+	CAs []string
 	// Login returns the user and the secret for a host that serves a registry's images, as the
 	// function Login does. If it is nil, the logins come from DockerConfig.
 	Login func(ctx context.Context, registry, host string) (user, secret string, err error)
@@ -56,6 +60,12 @@ func (a Access) Hosts(ctx context.Context, registry string, wrap func(http.Round
 		return Login(ctx, a.DockerConfig, host)
 	}
 	options := config.HostOptions{HostDir: func(string) (string, error) { return dir, nil }, Credentials: login}
+	options.UpdateClient = func(c *http.Client) error {
+		if t, ok := c.Transport.(*http.Transport); ok {
+			t.TLSClientConfig = outbound.Trust(t.TLSClientConfig, a.CAs)
+		}
+		return nil
+	}
 	if insecure {
 		options.DefaultScheme = "http" // only if hosts.toml does not name the registry's address
 	}

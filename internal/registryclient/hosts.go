@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
 
+	"github.com/cuemby/warren/internal/outbound"
 	"github.com/cuemby/warren/internal/registries"
 )
 
@@ -26,9 +27,9 @@ var hostsDirs = registries.DefaultDirs
 // Logins is a function that returns the login for a host.
 type Logins func(ctx context.Context, host string) (authn.Authenticator, error)
 
-func endpointsOf(ctx context.Context, registry name.Registry, connectTime time.Duration) ([]registries.Endpoint, error) {
+func endpointsOf(ctx context.Context, registry name.Registry, connectTime time.Duration, cas ...string) ([]registries.Endpoint, error) {
 	host := registry.RegistryStr()
-	access := registries.Access{Dirs: hostsDirs}
+	access := registries.Access{Dirs: hostsDirs, CAs: cas}
 	if registry.Scheme() == "http" { // on this machine or in a private network
 		access.Insecure, _ = registries.ParseInsecure([]string{host}) // only ranges can be invalid
 	}
@@ -43,7 +44,7 @@ func endpointsOf(ctx context.Context, registry name.Registry, connectTime time.D
 	if len(endpoints) == 0 {
 		direct := &http.Transport{
 			Proxy: http.ProxyFromEnvironment, DialContext: dialer(connectTime), TLSHandshakeTimeout: connectTime,
-			IdleConnTimeout: idleTime,
+			IdleConnTimeout: idleTime, TLSClientConfig: outbound.Trust(nil, cas),
 		}
 		endpoints = []registries.Endpoint{{Host: host, Transport: direct}}
 	}

@@ -46,6 +46,7 @@ type Repository struct {
 
 	name     name.Repository
 	logins   Logins
+	cas      []string
 	patience patience
 	hosts    []*host // nil before the first question
 }
@@ -57,13 +58,14 @@ type host struct {
 	silent error          // the host has not answered, and is not asked again
 }
 
-// Open returns the repository of an image, without sending a request. The caller must close it.
-func Open(image string, logins Logins) (*Repository, error) {
+// Open returns the repository of an image, without sending a request. The caller must close it. The
+// registry's certificate may also be from one of the private CAs in cas.
+func Open(image string, logins Logins, cas ...string) (*Repository, error) {
 	ref, err := name.ParseReference(image)
 	if err != nil {
 		return nil, err
 	}
-	return &Repository{name: ref.Context(), logins: logins, patience: background}, nil
+	return &Repository{name: ref.Context(), logins: logins, cas: cas, patience: background}, nil
 }
 
 // Close closes the connections.
@@ -80,7 +82,7 @@ func (r *Repository) Close() {
 // error.
 func (r *Repository) eachHost(ctx context.Context, limit time.Duration, ask func(context.Context, *remote.Puller) error) (err error) {
 	if r.hosts == nil {
-		endpoints, err := endpointsOf(ctx, r.name.Registry, r.patience.connect)
+		endpoints, err := endpointsOf(ctx, r.name.Registry, r.patience.connect, r.cas...)
 		if err != nil {
 			return err
 		}

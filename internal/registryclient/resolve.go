@@ -3,6 +3,7 @@ package registryclient
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -57,14 +58,14 @@ var errSilent = errors.New("the registry does not answer in time")
 // Resolve returns image (NAME[:TAG]) with the current digest of its tag. It does not change the
 // name of an image with a digest, and needs the registry only for the platforms of such an image.
 // It does not change an invalid name either. The error explains in one line why the digest is not
-// known.
-func Resolve(ctx context.Context, image string, logins Logins) (Image, error) {
+// known. cas are private CAs, as in Open.
+func Resolve(ctx context.Context, image string, logins Logins, cas ...string) (Image, error) {
 	ref, err := name.ParseReference(image)
 	if err != nil {
 		return Image{Name: image}, nil // the managers check the name, and explain what is wrong
 	}
 	var found Image
-	repository := &Repository{name: ref.Context(), logins: logins, patience: patience{connect: connectTime}}
+	repository := &Repository{name: ref.Context(), logins: logins, cas: cas, patience: patience{connect: connectTime}}
 	defer repository.Close()
 	err = repository.eachHost(ctx, wholeTime, func(ctx context.Context, p *remote.Puller) error {
 		manifest, err := p.Get(ctx, ref)
@@ -162,9 +163,12 @@ func brief(ctx context.Context, err error) error {
 	var refused *transport.Error
 	var dns *net.DNSError
 	var op *net.OpError
+	var certificate *tls.CertificateVerificationError
 	switch {
 	case err == nil:
 		return nil
+	case errors.As(err, &certificate):
+		return certificate
 	case errors.As(err, &refused) && refused.StatusCode == http.StatusNotFound:
 		return ErrNotFound
 	case errors.As(err, &refused) && (refused.StatusCode == http.StatusUnauthorized || refused.StatusCode == http.StatusForbidden):

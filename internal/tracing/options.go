@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+
+	"github.com/cuemby/warren/internal/outbound"
 )
 
 // Options define where spans are sent, and which traces are recorded.
@@ -21,6 +23,8 @@ type Options struct {
 	Sample float64
 	// Service, Version and Host identify the program that records the spans.
 	Service, Version, Host string
+	// CAs returns the current private CAs that the receiver's certificate may have. It may be nil.
+	CAs func() []string
 }
 
 // path is the path at which receivers accept spans:
@@ -52,12 +56,14 @@ func (o Options) url() (*url.URL, error) {
 	const form = "it must be http://HOST:PORT or https://HOST:PORT, such as http://127.0.0.1:4318"
 	u, err := url.Parse(o.Endpoint)
 	switch {
+	case outbound.AmbiguousURL(o.Endpoint):
+		return nil, errors.New(outbound.EscapeLogin)
 	case err != nil: // err contains the URL, which may have a password
 		return nil, errors.New(form)
 	case u.Scheme != "http" && u.Scheme != "https", u.Hostname() == "", u.Opaque != "":
-		return nil, fmt.Errorf("%q: %s", u.Redacted(), form)
+		return nil, fmt.Errorf("%q: %s", outbound.RedactURL(o.Endpoint), form)
 	case u.RawQuery != "" || u.Fragment != "":
-		return nil, fmt.Errorf("%q: there is text after the path; %s", u.Redacted(), form)
+		return nil, fmt.Errorf("%q: there is text after the path; %s", outbound.RedactURL(o.Endpoint), form)
 	}
 	u.Path = strings.TrimSuffix(strings.TrimSuffix(u.Path, "/"), path) + path
 	return u, nil

@@ -12,6 +12,8 @@ import (
 
 	tracev1 "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/cuemby/warren/internal/outbound"
 )
 
 const (
@@ -52,7 +54,11 @@ func newPoster(o Options, logger *slog.Logger) (*poster, error) {
 		Proxy: http.ProxyFromEnvironment, MaxIdleConns: 1, IdleConnTimeout: time.Minute,
 		TLSHandshakeTimeout: postTimeout, ResponseHeaderTimeout: postTimeout,
 	}
-	p := &poster{url: to, headers: headers, client: &http.Client{Transport: transport, Timeout: postTimeout}, pause: firstPause, logger: logger}
+	client := &http.Client{Transport: transport, Timeout: postTimeout}
+	if o.CAs != nil {
+		client.Transport = outbound.Transport{CAs: o.CAs, Next: transport}
+	}
+	p := &poster{url: to, headers: headers, client: client, pause: firstPause, logger: logger}
 	p.closing, p.giveUp = context.WithCancel(context.Background())
 	return p, nil
 }

@@ -3,10 +3,14 @@ package command
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"net/mail"
+	"slices"
 	"strings"
 
 	"connectrpc.com/connect/v2"
+	"github.com/alecthomas/kong"
 
 	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/ctl/failure"
@@ -29,26 +33,42 @@ type Alert struct {
 
 // AlertCreate is the command `alert create`.
 type AlertCreate struct {
-	SlackURLFile     string `name:"slack-url-file" xor:"kind" help:"File with the URL of an incoming webhook of Slack or Mattermost; - for standard input." placeholder:"FILE"`
-	TeamsURLFile     string `name:"teams-url-file" xor:"kind" help:"File with the URL of a Teams workflow that starts with a webhook." placeholder:"FILE"`
-	NtfyURLFile      string `name:"ntfy-url-file" xor:"kind" help:"File with the URL of an ntfy topic, such as https://ntfy.sh/TOPIC." placeholder:"FILE"`
-	WebhookURLFile   string `name:"webhook-url-file" xor:"kind" help:"File with a URL that receives each message as JSON." placeholder:"FILE"`
-	PagerdutyKeyFile string `xor:"kind" help:"File with an integration key for PagerDuty's Events API v2." placeholder:"FILE"`
-	Webhook          string `xor:"kind" help:"URL that receives each message as JSON, if the URL is no secret." placeholder:"URL"`
-	Email            string `xor:"kind" help:"E-mail address." placeholder:"ADDRESS"`
-	SMTP             string `name:"smtp" help:"For --email: SMTP server." placeholder:"HOST:PORT"`
-	SMTPUser         string `name:"smtp-user" help:"For --email: user name at the SMTP server." placeholder:"NAME"`
-	SMTPPasswordFile string `name:"smtp-password-file" help:"For --email: file with the password." placeholder:"FILE"`
-	From             string `help:"For --email: sender. Default: the address in --email." placeholder:"ADDRESS"`
-	OnlyNamed        bool   `help:"Send only messages about services that name this receiver: with --alert, or with x-warren: {alerts: [NAME]} in their Compose file."`
-	NoTest           bool   `help:"Do not send a test message."`
-	Name             string `arg:"" help:"Name of the receiver."`
+	SlackURLFile     destination `name:"slack-url-file" xor:"kind" help:"File with a Slack or Mattermost webhook URL; - for standard input." placeholder:"FILE"`
+	TeamsURLFile     destination `name:"teams-url-file" xor:"kind" help:"File with the URL of a Teams workflow that starts with a webhook." placeholder:"FILE"`
+	NtfyURLFile      destination `name:"ntfy-url-file" xor:"kind" help:"File with the URL of an ntfy topic, such as https://ntfy.sh/TOPIC." placeholder:"FILE"`
+	WebhookURLFile   destination `name:"webhook-url-file" xor:"kind" help:"File with a URL that receives each message as JSON." placeholder:"FILE"`
+	PagerdutyKeyFile destination `xor:"kind" help:"File with an integration key for PagerDuty's Events API v2." placeholder:"FILE"`
+	Webhook          destination `xor:"kind" help:"URL that receives each message as JSON, if the URL is no secret." placeholder:"URL"`
+	Email            []string    `xor:"kind" sep:"none" help:"E-mail address. Repeatable." placeholder:"ADDRESS"`
+	SMTP             string      `name:"smtp" help:"For --email: SMTP server." placeholder:"HOST:PORT"`
+	SMTPUser         string      `name:"smtp-user" help:"For --email: user name at the SMTP server." placeholder:"NAME"`
+	SMTPPasswordFile string      `name:"smtp-password-file" help:"For --email: file with the password." placeholder:"FILE"`
+	SMTPTLS          string      `name:"smtp-tls" enum:"starttls,implicit,none," default:"" help:"For --email: starttls, implicit or none." placeholder:"MODE"`
+	SMTPHelo         string      `name:"smtp-helo" help:"For --email: name with which the managers greet the server." placeholder:"NAME"`
+	From             string      `help:"For --email: sender. Default: the first address in --email." placeholder:"ADDRESS"`
+	OnlyNamed        bool        `help:"Send only messages about services that name this receiver: with --alert, or with x-warren: {alerts: [NAME]} in their Compose file."`
+	NoTest           bool        `help:"Do not send a test message."`
+	Name             string      `arg:"" help:"Name of the receiver."`
+}
+
+// destination is the value of a flag that says where alerts go. Unlike other flags, a second value does not
+// replace the first one.
+type destination string
+
+// Decode implements kong.MapperValue.
+func (t *destination) Decode(ctx *kong.DecodeContext) error {
+	if *t != "" {
+		return errors.New("is given twice: create one receiver for each")
+	}
+	return ctx.Scan.PopValueInto("string", (*string)(t))
 }
 
 // Help returns the text below the usage line.
 func (AlertCreate) Help() string {
 	return "People receive one message when a problem begins, with its cause and remedy, and one when it is solved: a service or a node is down or degraded, an update has failed, " +
 		"a disk is almost full, a certificate is not renewed, a schedule or a backup has failed, or no other manager can fail. The cluster stores URLs, keys and passwords as secrets.\n\n" +
+		"--smtp-tls starttls requires STARTTLS, and implicit begins with TLS. Both verify the certificate. The default is implicit on the ports " +
+		"465 and 2465, and otherwise starttls with a login. Without a login, STARTTLS is used if the server offers it, with any certificate.\n\n" +
 		"Examples:\n\n    warrenctl alert create ops --slack-url-file -\n\n    warrenctl alert create ops --email ops@example.com --smtp smtp.example.com:587\n\n" +
 		"    warrenctl alert create shop-team --slack-url-file - --only-named"
 }
@@ -56,7 +76,7 @@ func (AlertCreate) Help() string {
 // kind returns the receiver's kind, and the file with its secret or the secret itself.
 func (c *AlertCreate) kind() (kind warrenv1.AlertKind, file, secret string) {
 	for _, k := range []struct {
-		file string
+		file destination
 		kind warrenv1.AlertKind
 	}{
 		{c.SlackURLFile, warrenv1.AlertKind_ALERT_KIND_SLACK}, {c.TeamsURLFile, warrenv1.AlertKind_ALERT_KIND_TEAMS},
@@ -64,14 +84,14 @@ func (c *AlertCreate) kind() (kind warrenv1.AlertKind, file, secret string) {
 		{c.PagerdutyKeyFile, warrenv1.AlertKind_ALERT_KIND_PAGERDUTY},
 	} {
 		if k.file != "" {
-			return k.kind, k.file, ""
+			return k.kind, string(k.file), ""
 		}
 	}
-	if c.Email != "" {
+	if len(c.Email) > 0 {
 		return warrenv1.AlertKind_ALERT_KIND_EMAIL, c.SMTPPasswordFile, ""
 	}
 	if c.Webhook != "" {
-		return warrenv1.AlertKind_ALERT_KIND_WEBHOOK, "", c.Webhook
+		return warrenv1.AlertKind_ALERT_KIND_WEBHOOK, "", string(c.Webhook)
 	}
 	return 0, "", ""
 }
@@ -90,14 +110,17 @@ func (c *AlertCreate) Run(ctx context.Context, s *Session) error {
 	}
 	receiver := &warrenv1.AlertReceiver{Name: c.Name, Kind: kind, OnlyNamed: c.OnlyNamed}
 	switch {
-	case kind != warrenv1.AlertKind_ALERT_KIND_EMAIL && c.SMTP+c.SMTPUser+c.SMTPPasswordFile+c.From != "":
-		return failure.Usagef("--smtp, --smtp-user, --smtp-password-file and --from are only for --email")
+	case kind != warrenv1.AlertKind_ALERT_KIND_EMAIL && c.SMTP+c.SMTPUser+c.SMTPPasswordFile+c.SMTPTLS+c.SMTPHelo+c.From != "":
+		return failure.Usagef("--from and the flags that begin with --smtp are only for --email")
 	case kind == warrenv1.AlertKind_ALERT_KIND_EMAIL && c.SMTP == "":
 		return failure.Usagef("--email needs the SMTP server: --smtp smtp.example.com:587")
 	case (c.SMTPUser == "") != (c.SMTPPasswordFile == ""):
 		return failure.Usagef("give both --smtp-user and --smtp-password-file, or neither")
 	case kind == warrenv1.AlertKind_ALERT_KIND_EMAIL:
-		receiver.Email = &warrenv1.AlertEmail{To: c.Email, From: cmp.Or(c.From, c.Email), Server: c.SMTP, User: c.SMTPUser}
+		receiver.Email = c.email()
+	}
+	if problem := clusterspec.CheckReceiverValue(receiver, []byte(secret)); problem != "" {
+		return failure.Usagef("%s", problem)
 	}
 	_, err := s.Alerts.CreateAlertReceiver(ctx, &warrenv1.CreateAlertReceiverRequest{Receiver: receiver, Value: []byte(secret)})
 	if connect.CodeOf(err) == connect.CodeUnimplemented {
@@ -106,16 +129,35 @@ func (c *AlertCreate) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return wrongReceiver(err)
 	}
-	if !c.NoTest {
-		res, err := s.Alerts.TestAlert(ctx, &warrenv1.TestAlertRequest{Name: c.Name})
-		switch n := res.GetProblems(); {
-		case err != nil:
-			s.warn([]string{"the receiver was created, but the test failed: " + strings.Join(failure.Describe(err, nil), "; ")})
-		case n > 0:
-			s.Err.Printf("The cluster has %s now. A message about that follows.", texts.Plural(n, "problem"))
-		}
+	if err := s.print(c.Name); err != nil || c.NoTest {
+		return err
 	}
-	return s.print(c.Name)
+	res, err := s.Alerts.TestAlert(ctx, &warrenv1.TestAlertRequest{Name: c.Name})
+	if err != nil {
+		return fmt.Errorf("the receiver was created, but the test failed: %s. Test again with `warrenctl alert test %s`; "+
+			"to create it with other settings, first run `warrenctl alert rm %[2]s`", strings.Join(failure.Describe(err, nil), "; "), c.Name)
+	}
+	if n := res.GetProblems(); n > 0 {
+		s.Err.Printf("The cluster has %s now. A message about that follows.", texts.Plural(n, "problem"))
+	}
+	return nil
+}
+
+func (c *AlertCreate) email() *warrenv1.AlertEmail {
+	email := &warrenv1.AlertEmail{
+		To: strings.Join(c.Email, ", "), From: cmp.Or(c.From, c.Email[0]), Server: c.SMTP, User: c.SMTPUser, Helo: c.SMTPHelo,
+		Tls: warrenv1.SmtpTls(warrenv1.SmtpTls_value["SMTP_TLS_"+strings.ToUpper(c.SMTPTLS)]),
+	}
+	if several, _ := mail.ParseAddressList(c.Email[0]); c.From == "" && len(several) > 1 {
+		email.From = several[0].String()
+	}
+	return email
+}
+
+// belongsToReceiver reports whether a secret is the URL, the key or the password of a receiver.
+func (s *Session) belongsToReceiver(ctx context.Context, secret string) bool {
+	all, _ := alertReceivers.all(ctx, s) // users who cannot list them cannot change their secrets either
+	return slices.ContainsFunc(all, func(e *warrenv1.AlertReceiverEntry) bool { return e.GetReceiver().GetSecret() == secret })
 }
 
 // wrongReceiver gives the exit code for wrong usage to an error about a receiver's name.
@@ -248,8 +290,8 @@ func (c *AlertRm) Run(ctx context.Context, s *Session) error {
 			users = append(users, "schedule "+schedule)
 		}
 		if len(users) > 0 {
-			s.warn([]string{fmt.Sprintf("%s still name %s: create it again, or let them name another receiver. "+
-				"If they name none that exists, their messages go to all", strings.Join(users, ", "), name)})
+			s.warn([]string{fmt.Sprintf("%s is still named by %s: create it again, or name another receiver there. "+
+				"If none of the named receivers exists, the alerts go to all", name, strings.Join(users, ", "))})
 		}
 		return s.print(name)
 	})

@@ -20,9 +20,6 @@ func (s *Session) addToSettings(ctx context.Context, receiver *warrenv1.AlertRec
 	if broken := clusterspec.CheckReceiver(receiver, ""); len(broken) > 0 {
 		return failure.Usagef("%s", broken[0].Message)
 	}
-	if problem := clusterspec.CheckReceiverValue(receiver, []byte(secret)); problem != "" {
-		return failure.Usagef("%s", problem)
-	}
 	secrets := &secretWriter{session: s}
 	if secret != "" {
 		receiver.Secret = secrets.add("alert-"+receiver.GetName(), secret)

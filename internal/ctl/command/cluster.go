@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -244,6 +245,7 @@ type ClusterUpdate struct {
 	AcmeEabKeyFile string  `name:"acme-eab-key-file" type:"path" group:"Certificates of routes" help:"File with the HMAC key that belongs to this ID; - for standard input." placeholder:"FILE"`
 	Packages       string  `help:"Source from which \"machine add\" and \"cluster upgrade\" get Warren's packages: a folder here, the URL of a package repository, \"release\", or \"repositories\" for those that the machines already use. Installs nothing." placeholder:"FOLDER|URL|release"`
 	PackagesKey    string  `type:"existingfile" help:"For a URL: file with the public key of the repository. Default: URL/warren.asc, if the URL begins with https." placeholder:"FILE"`
+	caSettings
 	dashboardSettings
 }
 
@@ -307,6 +309,10 @@ func (c *ClusterUpdate) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
+	cas, err := c.readCAs(s)
+	if err != nil {
+		return err
+	}
 	password, err := c.password(s)
 	if err != nil {
 		return err
@@ -334,7 +340,7 @@ func (c *ClusterUpdate) Run(ctx context.Context, s *Session) error {
 		}
 		c.apply(spec)
 		from.Apply(spec, nil)
-		if err := c.applyDashboard(spec); err != nil {
+		if err := errors.Join(c.applyDashboard(spec), c.applyCAs(spec, cas)); err != nil {
 			return err
 		}
 		written, err := s.Client.Cluster.UpdateCluster(ctx, &warrenv1.UpdateClusterRequest{

@@ -15,6 +15,7 @@ import (
 // otherWays names Warren's way for commands that users know from Docker, and that Warren does not have.
 var otherWays = map[string]string{
 	"node promote": "to make a machine a manager, run `warrenctl machine add --manager root@HOST`",
+	"alert update": "`warrenctl secret update alert-NAME FILE` replaces the URL, key or password; for other changes, remove the receiver and create it again",
 	"node demote":  "to remove the manager of a machine, run `warrenctl cluster leave --manager` there",
 }
 

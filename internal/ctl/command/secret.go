@@ -125,7 +125,7 @@ func (s *Session) readValue(ctx context.Context, kind warrenv1.SecretKind, name,
 	if len(value) > maxValueBytes {
 		return nil, failure.Usagef("the %s is larger than 1 MiB: the cluster distributes small files only", what)
 	}
-	if kind == secretKind && bytes.IndexByte(value, '\n') == len(value)-1 && len(value) > 1 {
+	if kind == secretKind && bytes.IndexByte(value, '\n') == len(value)-1 && len(value) > 1 && !s.belongsToReceiver(ctx, name) {
 		s.warn([]string{"the value ends with a line break, which programs receive too: write it with printf instead of echo if they must not"})
 	}
 	return value, nil

@@ -37,10 +37,14 @@ func Alerts(all []*warrenv1.AlertReceiverEntry, now time.Time) *output.Table {
 		case r.GetOnlyNamed():
 			problems = "only named"
 		}
+		accepted := e.GetDelivery().GetAcceptedAt()
+		if e.GetDelivery().GetError() == "" { // earlier versions do not set accepted_at
+			accepted = e.GetDelivery().GetAt()
+		}
 		t.Rows = append(t.Rows, output.Row{
 			ID: r.GetName(), Name: r.GetName(), Object: e,
 			Cells: []output.Cell{
-				cell(r.GetName()), cell(texts.Enum(r.GetKind())), cell(problems), cell(cmp.Or(Ago(e.GetDelivery().GetAt(), now), "never")),
+				cell(r.GetName()), cell(texts.Enum(r.GetKind())), cell(problems), cell(cmp.Or(Ago(accepted, now), "never")),
 				number(e.GetWaiting()), cell(e.GetDelivery().GetError()),
 			},
 		})

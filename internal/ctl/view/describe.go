@@ -200,6 +200,7 @@ func Cluster(c *warrenv1.GetClusterResponse, now time.Time) string {
 		p.say("Secrets on nodes", "encrypted on disk")
 	}
 	p.say("Trusted proxies", strings.Join(spec.GetTrustedProxies(), ", "))
+	p.list("Trusted CAs", trustedCAs(spec))
 	p.say("ACME email", spec.GetAcme().GetEmail())
 	p.say("ACME directory", spec.GetAcme().GetDirectory())
 	p.say("ACME EAB key ID", spec.GetAcme().GetEabKeyId())

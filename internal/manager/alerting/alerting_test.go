@@ -118,6 +118,12 @@ func TestErrorsDoNotContainURL(t *testing.T) {
 	if err = sender("no url").Test(t.Context(), s, to); err == nil || !strings.Contains(err.Error(), "must begin with https://") {
 		t.Errorf("no URL: %v", err)
 	}
+	// The password is p@127.0.0.1:PORT/word.
+	host := server.Listener.Addr().String()
+	err = sender("http://user:p@"+host+"/word@hooks.example.com/x").Test(t.Context(), s, to)
+	if err == nil || !strings.Contains(err.Error(), "%2F") || strings.Contains(err.Error(), "127") {
+		t.Errorf("a password that looks like a host: %v", err)
+	}
 }
 
 // A redirect that turns the message into a GET request loses it, even if that request succeeds.

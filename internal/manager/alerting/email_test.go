@@ -2,13 +2,9 @@ package alerting
 
 import (
 	"crypto/tls"
-	"encoding/pem"
-	"errors"
 	"io"
 	"net"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -16,29 +12,9 @@ import (
 	"github.com/emersion/go-smtp"
 
 	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/outbound"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
-
-// certificate is valid for 127.0.0.1. TestMain makes this process trust it.
-var certificate tls.Certificate
-
-func TestMain(m *testing.M) {
-	server := httptest.NewTLSServer(nil)
-	certificate = server.TLS.Certificates[0]
-	server.Close()
-	dir, err := os.MkdirTemp("", "")
-	if err != nil {
-		panic(err)
-	}
-	file := filepath.Join(dir, "ca.pem")
-	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Certificate[0]})
-	if err := errors.Join(os.WriteFile(file, text, 0o600), os.Setenv("SSL_CERT_FILE", file)); err != nil {
-		panic(err)
-	}
-	code := m.Run()
-	_ = os.RemoveAll(dir)
-	os.Exit(code)
-}
 
 // mailbox is an SMTP session that accepts messages. If it has a password, clients must log in as ops.
 type mailbox struct {
@@ -74,16 +50,24 @@ func (m *mailbox) Data(r io.Reader) error {
 	return err
 }
 
-func TestEmail(t *testing.T) {
+// TestPostfix has the cases without a login.
+func TestEmailLogin(t *testing.T) {
+	web := httptest.NewTLSServer(nil) // its certificate is valid for 127.0.0.1
+	web.Close()
+	config := &tls.Config{Certificates: web.TLS.Certificates, MinVersion: tls.VersionTLS12}
+	s := statetest.New(t, statetest.Cluster(func(c *warrenv1.Cluster) {
+		c.Spec.TrustedCas = []string{outbound.CA{Certificate: web.Certificate()}.PEM()}
+	})).Snapshot()
 	for name, c := range map[string]struct {
-		required, given string // passwords
-		encrypted       bool
-		want            string // an error
+		required, given     string // passwords
+		encrypted, implicit bool
+		want                string // an error
 	}{
 		"without a login":         {},
-		"with a login":            {required: "secret", given: "secret", encrypted: true},
-		"wrong password":          {required: "secret", given: "wrong", encrypted: true, want: "535"},
-		"no password without TLS": {required: "secret", given: "secret", want: "STARTTLS"},
+		"with a login":            {required: "hidden", given: "hidden", encrypted: true},
+		"with implicit TLS":       {required: "hidden", given: "hidden", implicit: true},
+		"wrong password":          {required: "hidden", given: "wrong", encrypted: true, want: "replace the password"},
+		"no password without TLS": {required: "hidden", given: "hidden", want: "STARTTLS"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			messages := make(chan string, 1)
@@ -91,22 +75,25 @@ func TestEmail(t *testing.T) {
 				return &mailbox{password: c.required, messages: messages}, nil
 			}))
 			if c.encrypted {
-				server.TLSConfig = &tls.Config{Certificates: []tls.Certificate{certificate}, MinVersion: tls.VersionTLS12}
+				server.TLSConfig = config
 			}
 			server.AllowInsecureAuth = true
 			listener, err := net.Listen("tcp", "127.0.0.1:0")
 			if err != nil {
 				t.Fatal(err)
 			}
-			go func() { _ = server.Serve(listener) }()
-			defer func() { _ = server.Close() }()
 			to := &warrenv1.AlertReceiver{Kind: warrenv1.AlertKind_ALERT_KIND_EMAIL, Email: &warrenv1.AlertEmail{
 				To: "ops@example.com", From: "warren@example.com", Server: listener.Addr().String(),
 			}}
+			if c.implicit {
+				listener, to.Email.Tls = tls.NewListener(listener, config), warrenv1.SmtpTls_SMTP_TLS_IMPLICIT
+			}
+			go func() { _ = server.Serve(listener) }()
+			defer func() { _ = server.Close() }()
 			if c.given != "" {
 				to.Secret, to.Email.User = "password", "ops"
 			}
-			_, err = sender(c.given).Send(t.Context(), statetest.New(t, statetest.Cluster()).Snapshot(), to, []*warrenv1.Alert{alert()})
+			_, err = sender(c.given).Send(t.Context(), s, to, []*warrenv1.Alert{alert()})
 			if c.want != "" {
 				if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), c.given) {
 					t.Errorf("got the error %v, want %q", err, c.want)

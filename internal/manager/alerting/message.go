@@ -1,6 +1,7 @@
 package alerting
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -20,7 +21,9 @@ const maxTitle = 200
 // message is what a webhook receives, as JSON.
 type message struct {
 	Cluster string `json:"cluster"`
-	Alerts  []item `json:"alerts"`
+	// ClusterID distinguishes clusters with the same name.
+	ClusterID string `json:"cluster_id"`
+	Alerts    []item `json:"alerts"`
 }
 
 // item is one problem in a message.
@@ -39,6 +42,8 @@ type item struct {
 	// State is degraded, down or failed. It is empty for a solved problem, and if the object still works.
 	State    string     `json:"state,omitempty"`
 	Affected []affected `json:"affected,omitempty"`
+
+	incident string // PagerDuty's dedup_key
 }
 
 // affected is an object that is down or degraded with the object of a problem.
@@ -52,11 +57,11 @@ const problem, solved, test = "problem", "solved", "test"
 
 // newMessage describes the alerts.
 func newMessage(s state.Snapshot, alerts []*warrenv1.Alert) message {
-	m := message{Cluster: s.Cluster().GetSpec().GetName()}
+	m := message{Cluster: s.Cluster().GetSpec().GetName(), ClusterID: s.Cluster().GetMeta().GetId()}
 	for _, a := range alerts {
 		i := item{
 			Key: a.GetKey(), Status: problem, Object: texts.Enum(a.GetObject()), Name: a.GetObjectName(),
-			Problem: a.GetProblem(), Since: a.GetSince().AsTime(),
+			Problem: a.GetProblem(), Since: a.GetSince().AsTime(), incident: cmp.Or(a.GetIncident(), a.GetKey()),
 		}
 		if a.GetSolvedAt() != nil {
 			i.Status, i.SolvedAt, i.Removed = solved, new(a.GetSolvedAt().AsTime()), a.GetRemoved()
@@ -127,6 +132,8 @@ func (m *message) text() string {
 func (i item) text() string {
 	var b strings.Builder
 	switch {
+	case i.Status == test:
+		b.WriteString("Warren can reach you. Alerts about problems of this cluster will arrive in the same way.\n")
 	case i.Removed:
 		fmt.Fprintf(&b, "The %s was removed.\n", i.Object)
 	case i.SolvedAt != nil:

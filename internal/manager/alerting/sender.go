@@ -3,6 +3,8 @@ package alerting
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,6 +16,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/outbound"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -34,14 +37,19 @@ const (
 	maxRedirects = 10
 )
 
-// client follows only redirects that repeat the message. After others, such as 302, the request would
-// be a GET without it, and the answer to that would look like a success.
-var client = &http.Client{CheckRedirect: func(next *http.Request, before []*http.Request) error {
-	if next.Method != http.MethodPost || len(before) > maxRedirects {
-		return http.ErrUseLastResponse
+// newClient returns a client that follows only redirects that repeat the message. After others, such as
+// 302, the request would be a GET without it, and the answer to that would look like a success.
+func newClient(spec *warrenv1.ClusterSpec) *http.Client {
+	return &http.Client{
+		Transport: outbound.Transport{CAs: spec.GetTrustedCas},
+		CheckRedirect: func(next *http.Request, before []*http.Request) error {
+			if next.Method != http.MethodPost || len(before) > maxRedirects {
+				return http.ErrUseLastResponse
+			}
+			return nil
+		},
 	}
-	return nil
-}}
+}
 
 // pagerDuty is the address of PagerDuty's Events API v2. Tests replace it.
 var pagerDuty = "https://events.pagerduty.com/v2/enqueue"
@@ -54,8 +62,11 @@ type Sender struct {
 
 // Test sends a test message.
 func (s *Sender) Test(ctx context.Context, snapshot state.Snapshot, to *warrenv1.AlertReceiver) error {
-	name := snapshot.Cluster().GetSpec().GetName()
-	m := message{Cluster: name, Alerts: []item{{Key: "test", Status: test, Object: "cluster", Name: name, Problem: "this is a test message", Since: time.Now()}}}
+	m := newMessage(snapshot, nil)
+	m.Alerts = []item{{
+		Key: "test", Status: test, Object: "cluster", Name: m.Cluster, Problem: "this is a test message", Since: time.Now(),
+		incident: "test-" + rand.Text(),
+	}}
 	if to.GetKind() == warrenv1.AlertKind_ALERT_KIND_PAGERDUTY { // the incident must not stay open
 		end := m.Alerts[0]
 		end.Status = solved
@@ -83,24 +94,29 @@ func (s *Sender) send(ctx context.Context, snapshot state.Snapshot, to *warrenv1
 		}
 		secret = strings.TrimSpace(string(value))
 	}
+	spec := snapshot.Cluster().GetSpec()
+	client := newClient(spec)
 	switch to.GetKind() {
 	case warrenv1.AlertKind_ALERT_KIND_SLACK:
-		err = post(ctx, secret, slack(m))
+		err = post(ctx, client, secret, slack(m))
 	case warrenv1.AlertKind_ALERT_KIND_TEAMS:
-		err = post(ctx, secret, teams(m))
+		err = post(ctx, client, secret, teams(m))
 	case warrenv1.AlertKind_ALERT_KIND_NTFY:
-		err = ntfy(ctx, secret, m)
+		err = ntfy(ctx, client, secret, m)
 	case warrenv1.AlertKind_ALERT_KIND_PAGERDUTY:
 		// PagerDuty accepts a limited number of events a minute, and refuses the rest.
 		for i, alert := range m.Alerts {
-			if err := post(ctx, pagerDuty, pagerDutyEvent(secret, m.Cluster, alert)); err != nil {
+			if err := post(ctx, client, pagerDuty, pagerDutyEvent(secret, m.Cluster, alert)); err != nil {
 				return i, err
 			}
 		}
 	case warrenv1.AlertKind_ALERT_KIND_EMAIL:
-		err = email(ctx, to.GetEmail(), secret, m)
+		var done bool
+		if done, err = email(ctx, to.GetEmail(), secret, spec.GetTrustedCas(), m); done {
+			return len(m.Alerts), err
+		}
 	default:
-		err = post(ctx, secret, m)
+		err = post(ctx, client, secret, m)
 	}
 	if err != nil {
 		return 0, err
@@ -134,7 +150,7 @@ func teams(m message) any {
 
 // ntfy publishes to the topic of a URL. JSON goes to the server's root
 // (https://docs.ntfy.sh/publish/#publish-as-json).
-func ntfy(ctx context.Context, topic string, m message) error {
+func ntfy(ctx context.Context, client *http.Client, topic string, m message) error {
 	u, err := url.Parse(topic)
 	if err != nil {
 		return errors.New("the URL of the topic is wrong: it must look like https://ntfy.sh/TOPIC")
@@ -146,7 +162,7 @@ func ntfy(ctx context.Context, topic string, m message) error {
 	if m.count(problem) > 0 {
 		priority = 4 // high
 	}
-	return post(ctx, u.String(), map[string]any{"topic": name, "title": m.title(), "message": m.text(), "priority": priority})
+	return post(ctx, client, u.String(), map[string]any{"topic": name, "title": m.title(), "message": m.text(), "priority": priority})
 }
 
 // pagerDutyEvent returns an event for PagerDuty
@@ -161,13 +177,13 @@ func pagerDutyEvent(key, cluster string, alert item) any {
 	}
 	summary := texts.Shorten("["+cluster+"] "+alert.Problem, maxSummary)
 	return map[string]any{
-		"routing_key": key, "event_action": action, "dedup_key": alert.Key,
+		"routing_key": key, "event_action": action, "dedup_key": alert.incident,
 		"payload": map[string]any{"summary": summary, "source": alert.Name, "severity": severity, "custom_details": alert},
 	}
 }
 
 // post sends JSON. The URL is a secret, so errors do not contain it.
-func post(ctx context.Context, to string, body any) error {
+func post(ctx context.Context, client *http.Client, to string, body any) error {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	encoded, err := json.Marshal(body)
@@ -176,33 +192,47 @@ func post(ctx context.Context, to string, body any) error {
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(encoded))
 	if err != nil || req.URL.Host == "" {
-		return errors.New("the URL in the secret is wrong: it must begin with https://")
+		return errors.New("the URL in the secret is wrong: it must begin with https:// or http://")
 	}
 	req.Header.Set("Content-Type", "application/json")
 	res, err := client.Do(req)
 	if outer := (*url.Error)(nil); errors.As(err, &outer) {
 		err = outer.Err
 	}
+	server := req.URL.Host
+	if outbound.AmbiguousURL(to) {
+		server = "the server"
+		// Other errors contain the host or the port.
+		if _, untrusted := errors.AsType[x509.UnknownAuthorityError](err); err != nil && !untrusted {
+			err = errors.New("failed, and the cause could reveal a password: " + outbound.EscapeLogin)
+		}
+	}
 	if err != nil {
-		return fmt.Errorf("connect to %s: %w", req.URL.Host, err)
+		return fmt.Errorf("connect to %s: %w", server, err)
 	}
 	defer func() { _ = res.Body.Close() }()
 	if res.StatusCode < http.StatusMultipleChoices {
 		return nil
 	}
 	if res.StatusCode < http.StatusBadRequest {
-		return fmt.Errorf("%s answered %s: use the URL to which it redirects", req.URL.Host, res.Status)
+		return fmt.Errorf("%s answered %s: use the URL to which it redirects", server, res.Status)
 	}
 	answer, _ := io.ReadAll(io.LimitReader(res.Body, maxAnswer)) // what has arrived is enough
 	text := strings.TrimSpace(texts.Clean(withoutSecrets(string(answer), req.URL), false))
-	return fmt.Errorf("%s answered %s%s", req.URL.Host, res.Status, texts.WithPrefix(": ", texts.Shorten(text, maxQuote)))
+	remedy := ""
+	switch res.StatusCode {
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusGone:
+		remedy = ": if the URL or its login has changed, replace it with `warrenctl secret update`"
+	}
+	return fmt.Errorf("%s answered %s%s%s", server, res.Status, texts.WithPrefix(": ", texts.Shorten(text, maxQuote)), remedy)
 }
 
 // withoutSecrets removes the parts of the URL from an answer. Some servers repeat the path: "Cannot
 // POST /services/SECRET".
 func withoutSecrets(answer string, u *url.URL) string {
 	parts := strings.FieldsFunc(u.Path+"/"+u.RequestURI(), func(r rune) bool { return strings.ContainsRune("/?&=", r) })
-	for _, part := range parts {
+	password, _ := u.User.Password()
+	for _, part := range append(parts, password) {
 		if len(part) >= minSecret {
 			answer = strings.ReplaceAll(answer, part, "…")
 		}

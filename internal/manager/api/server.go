@@ -288,7 +288,7 @@ func register(o Options, server *connect.Server, explain *explainService) {
 	warrenv1connect.RegisterSystemServiceHandler(server, &systemops.Handler{Store: o.Store, Exchange: o.Exchange})
 	warrenv1connect.RegisterImageServiceHandler(server, &imageops.Handler{
 		Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Held: o.HeldImages,
-		Checker: cmp.Or(o.NewerImages, newerimages.NewChecker(imageops.ClusterLogins(o.Store, o.Authority))),
+		Checker: cmp.Or(o.NewerImages, newerimages.NewChecker(imageops.ClusterLogins(o.Store, o.Authority), o.Store.TrustedCAs)),
 	})
 	warrenv1connect.RegisterOverviewServiceHandler(server, &overview.Handler{Store: o.Store, Membership: o.Membership})
 	warrenv1connect.RegisterAlertServiceHandler(server, &alertops.Handler{Store: o.Store, Write: write, Authority: o.Authority})

@@ -20,6 +20,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/cuemby/warren/internal/inputlimit"
+	"github.com/cuemby/warren/internal/outbound"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -81,8 +82,8 @@ func domain(region string) string {
 }
 
 // newBucket returns a bucket. Its client uses only the given credentials and the given endpoint: it
-// reads no settings from the environment or from a metadata service.
-func newBucket(name, prefix string, settings *warrenv1.S3Settings, c specs.S3Credentials) (*bucket, error) {
+// reads no settings from the environment or from a metadata service. It also trusts the private CAs in cas.
+func newBucket(name, prefix string, settings *warrenv1.S3Settings, c specs.S3Credentials, cas ...string) (*bucket, error) {
 	region := cmp.Or(settings.GetRegion(), defaultRegion)
 	endpoint, err := url.Parse(cmp.Or(settings.GetEndpoint(), "https://s3."+region+"."+domain(region)))
 	if err != nil {
@@ -93,6 +94,7 @@ func newBucket(name, prefix string, settings *warrenv1.S3Settings, c specs.S3Cre
 	}
 	b := &bucket{transport: http.DefaultTransport.(*http.Transport).Clone(), name: name, folder: prefix}
 	b.transport.ResponseHeaderTimeout, b.transport.DisableCompression = answerTime, true
+	b.transport.TLSClientConfig = outbound.Trust(b.transport.TLSClientConfig, cas)
 	limited := inputlimit.Transport{
 		Next: b.transport, Server: "the S3 server", Limit: maxAnswerBytes,
 		Download: func(r *http.Request) bool { return r.Method == http.MethodGet && r.URL.RawQuery == "" },
@@ -403,7 +405,7 @@ func isVersion(id string) bool { return id != "" && id != "null" }
 func (b *bucket) explain(err error) error {
 	server := b.client.EndpointURL().Host
 	if failed, ok := errors.AsType[*url.Error](err); ok {
-		return fmt.Errorf("the S3 server %s cannot be reached: %w", server, failed.Err) // without the URL
+		return fmt.Errorf("the S3 server %s cannot be reached: %w", server, outbound.Explain(failed.Err)) // without the URL
 	}
 	answer, ok := errors.AsType[minio.ErrorResponse](err)
 	if !ok {

@@ -166,7 +166,7 @@ func (w *Worker) openTarget(s state.Snapshot, to *warrenv1.ScheduledBackup) (tar
 	if err != nil {
 		return nil, finalf("secret %s: %w", to.GetS3().GetCredentialsSecret(), err)
 	}
-	return newBucket(bucket, prefix, to.GetS3(), credentials)
+	return newBucket(bucket, prefix, to.GetS3(), credentials, s.Cluster().GetSpec().GetTrustedCas()...)
 }
 
 type attempt struct {

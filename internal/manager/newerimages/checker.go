@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/outbound"
 	"github.com/cuemby/warren/internal/registryclient"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/times"
@@ -38,15 +39,16 @@ var errUnfinished = errors.New("the registry has not answered yet: run the comma
 // Checker asks registries for newer images, and remembers the answers. Create it with NewChecker.
 type Checker struct {
 	logins registryclient.Logins
+	cas    func() []string
 
 	mu           sync.Mutex
 	repositories map[string]*repository // by their full names
 	hosts        map[string]*host       // by the names of the registries
 }
 
-// NewChecker returns a Checker that uses the given logins.
-func NewChecker(logins registryclient.Logins) *Checker {
-	return &Checker{logins: logins, repositories: map[string]*repository{}, hosts: map[string]*host{}}
+// NewChecker returns a Checker that uses the given logins, and trusts the private CAs that cas returns.
+func NewChecker(logins registryclient.Logins, cas func() []string) *Checker {
+	return &Checker{logins: logins, cas: cas, repositories: map[string]*repository{}, hosts: map[string]*host{}}
 }
 
 // host is what is known about a registry.
@@ -159,6 +161,7 @@ func (a *answer[T]) get(ctx context.Context, v *visit, ask func() (T, error)) (T
 	if ctx.Err() != nil {
 		return a.value, errUnfinished // the time of the caller is over, which says nothing about the registry
 	}
+	err = outbound.Explain(err)
 	v.learn(err)
 	if a.tried, a.err = now, err; err == nil {
 		a.value, a.at = value, now
@@ -172,7 +175,7 @@ func (v *visit) connect(ctx context.Context) error {
 		return v.failed
 	}
 	if v.client == nil {
-		client, err := registryclient.Open(v.name, v.checker.logins)
+		client, err := registryclient.Open(v.name, v.checker.logins, v.checker.cas()...)
 		if err != nil {
 			return err
 		}

@@ -86,7 +86,7 @@ func (l leader) check(service *warrenv1.Service) *warrenv1.ImageUpdates {
 	s := statetest.New(l.t, append(slices.Clip(l.objects), service)...).Snapshot()
 	of, _ := imageOf(s, service)
 	e := examination{state: s, service: service, of: of, level: specs.AutoUpdates(service.GetSpec()), installs: true}
-	service.ImageUpdates = NewChecker(anonymous).examine(l.t.Context(), e).record(service, of, time.Now())
+	service.ImageUpdates = NewChecker(anonymous, noCAs).examine(l.t.Context(), e).record(service, of, time.Now())
 	return service.GetImageUpdates()
 }
 
@@ -117,7 +117,7 @@ func TestVersionBuiltLongBeforeIsSkipped(t *testing.T) {
 		h.pushBuilt(today, repository+":1.3.2")
 		h.pushBuilt(c.highest, repository+":1.8.1259")
 		service := running(h.host+"/"+repository+":1.2.2@"+old, updating(minorLevel))
-		if got := list(t, NewChecker(anonymous), service); tags(got.GetNewer()) != c.want || (len(got.GetSkipped()) == 1) != (c.want == "1.3.2") {
+		if got := list(t, NewChecker(anonymous, noCAs), service); tags(got.GetNewer()) != c.want || (len(got.GetSkipped()) == 1) != (c.want == "1.3.2") {
 			t.Errorf("%s: the list has %v", repository, got)
 		}
 		if got := newLeader(t).check(service); tags(got.GetNewer()) != c.want {
@@ -139,7 +139,7 @@ func TestVariantsAndUnusualTags(t *testing.T) {
 		for tag := range strings.FieldsSeq(c.has) {
 			h.push("app:" + tag)
 		}
-		got := list(t, NewChecker(anonymous), service)
+		got := list(t, NewChecker(anonymous, noCAs), service)
 		if tags(got.GetNewer()) != c.newer || strings.Join(got.GetOtherTags(), " ") != c.others ||
 			!strings.Contains(got.GetProblem(), c.problem) || got.GetPartial() != (c.problem != "") {
 			t.Errorf("%s: the list has %v", c.runs, got)
@@ -192,7 +192,7 @@ func TestRegistryThatListsNoTags(t *testing.T) {
 		if len(got.GetNewer()) != 1 || got.GetCheckObstacle().GetCode() != warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_TAGS_NOT_LISTED {
 			t.Errorf("status %d, level patch: %v", code, got)
 		}
-		if got := list(t, NewChecker(anonymous), running(image)); len(got.GetNewer()) != 1 || !got.GetPartial() {
+		if got := list(t, NewChecker(anonymous, noCAs), running(image)); len(got.GetNewer()) != 1 || !got.GetPartial() {
 			t.Errorf("status %d: the list has %v", code, got)
 		}
 	}
@@ -233,7 +233,7 @@ func TestBrokenRepositoryDelaysNoOther(t *testing.T) {
 	old := h.push("app:1")
 	h.push("app:1")
 	h.answerIf("/broken/", status(http.StatusInternalServerError))
-	c := NewChecker(anonymous)
+	c := NewChecker(anonymous, noCAs)
 	if broken, other := list(t, c, running(h.host+"/broken:1@"+old)), list(t, c, running(h.host+"/app:1@"+old)); broken.GetProblem() == "" || len(other.GetNewer()) != 1 {
 		t.Errorf("got %v and %v", broken, other)
 	}
@@ -260,7 +260,7 @@ func named(name string) func(*warrenv1.Service) {
 // A user deploys a new image of the tag, while the leader remembers the image before it.
 func TestRememberedAnswerDoesNotUndoDeploy(t *testing.T) {
 	h := newHub(t)
-	c := NewChecker(anonymous)
+	c := NewChecker(anonymous, noCAs)
 	list(t, c, running(h.host+"/app:1@"+h.push("app:1")))
 	service := running(h.host + "/app:1@" + h.push("app:1"))
 	revision := statetest.Revision(service)

@@ -118,6 +118,8 @@ func (h *hub) answer(refuse http.HandlerFunc) {
 	h.refuse = refuse
 }
 
+func noCAs() []string { return nil }
+
 func anonymous(context.Context, string) (authn.Authenticator, error) { return authn.Anonymous, nil }
 
 func running(image string, edits ...func(*warrenv1.Service)) *warrenv1.Service {
@@ -144,7 +146,7 @@ func names(newer []*warrenv1.NewerImage) (all []string) {
 func TestNewerImagesOfTagAndVersions(t *testing.T) {
 	h := newHub(t)
 	old := h.push("app:1.27.3")
-	c := NewChecker(anonymous)
+	c := NewChecker(anonymous, noCAs)
 	service := running(h.host + "/app:1.27.3@" + old)
 	if got := list(t, c, service); len(got.GetNewer()) > 0 || got.GetProblem() != "" || got.GetImage() != h.host+"/app:1.27.3" || got.GetCheckedAt() == nil {
 		t.Errorf("with the newest image: %v", got)
@@ -156,7 +158,7 @@ func TestNewerImagesOfTagAndVersions(t *testing.T) {
 	if got := list(t, c, service); len(got.GetNewer()) > 0 || len(h.asked()) > 0 {
 		t.Errorf("the registry was asked again after a moment: %v", got)
 	}
-	c = NewChecker(anonymous) // of the next leader
+	c = NewChecker(anonymous, noCAs) // of the next leader
 	got := list(t, c, service)
 	want := []string{h.host + "/app:1.27.3@" + moved, h.host + "/app:1.27.4@" + patch, h.host + "/app:1.28.0@" + minor}
 	if !slices.Equal(names(got.GetNewer()), want) {
@@ -176,7 +178,7 @@ func TestNoPullsIfRegistryPermitsFew(t *testing.T) {
 	moved := h.push("app:1")
 	h.limits = http.Header{"Ratelimit-Limit": {"100;w=21600"}, "Ratelimit-Remaining": {"20;w=21600"}}
 	h.asked()
-	got := list(t, NewChecker(anonymous), running(h.host+"/app:1@"+old))
+	got := list(t, NewChecker(anonymous, noCAs), running(h.host+"/app:1@"+old))
 	if asked := h.asked(); !slices.Equal(asked, []string{"HEAD /v2/app/manifests/1"}) {
 		t.Errorf("the registry received %q", asked)
 	}
@@ -188,7 +190,7 @@ func TestNoPullsIfRegistryPermitsFew(t *testing.T) {
 func TestRegistryNotAskedWhileItLimitsRequests(t *testing.T) {
 	h := newHub(t)
 	old := h.push("app:1", "app:2", "app:3")
-	c := NewChecker(anonymous)
+	c := NewChecker(anonymous, noCAs)
 	if got := list(t, c, running(h.host+"/app:3@"+old)); got.GetProblem() != "" {
 		t.Fatal(got)
 	}
@@ -215,7 +217,7 @@ func TestRegistryNotAskedWhileItLimitsRequests(t *testing.T) {
 
 func TestImageWithoutTagHasNoNewerImage(t *testing.T) {
 	digest := "sha256:" + strings.Repeat("a", 64)
-	if got := list(t, NewChecker(anonymous), running("app@"+digest)); !strings.Contains(got.GetProblem(), "no tag") || got.GetImage() != "app@"+digest {
+	if got := list(t, NewChecker(anonymous, noCAs), running("app@"+digest)); !strings.Contains(got.GetProblem(), "no tag") || got.GetImage() != "app@"+digest {
 		t.Errorf("got %v", got)
 	}
 }
@@ -238,7 +240,8 @@ func start(t *testing.T, store *state.Store) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)
-	w := &Worker{Checker: NewChecker(anonymous), Store: store, Proposer: &busy{Proposer: statetest.NewProposer(store)}, Logger: slog.New(slog.DiscardHandler)}
+	w := &Worker{Checker: NewChecker(anonymous, noCAs), Store: store,
+		Proposer: &busy{Proposer: statetest.NewProposer(store)}, Logger: slog.New(slog.DiscardHandler)}
 	go func() { ended <- w.Run(ctx) }()
 	t.Cleanup(func() {
 		cancel()

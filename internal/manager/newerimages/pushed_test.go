@@ -22,7 +22,7 @@ func TestNewerPushedImages(t *testing.T) {
 	s := statetest.New(t, statetest.Cluster(), service,
 		pushedImage("docker.io/library/shop:1.0.0", "sha256:moved"), pushedImage("docker.io/library/shop:1.0.1", "sha256:patch"),
 		pushedImage("docker.io/library/shop:2.0.0", "sha256:major"), pushedImage("docker.io/library/shopper:1.0.9", "sha256:other")).Snapshot()
-	c := NewChecker(nil) // asks no registry
+	c := NewChecker(nil, noCAs) // asks no registry
 	entry := c.List(t.Context(), s, []*warrenv1.Service{service})[0]
 	want := []string{"shop:1.0.0@sha256:moved", "shop:1.0.1@sha256:patch"}
 	if !slices.Equal(names(entry.GetNewer()), want) || entry.GetProblem() != "" || !entry.GetNewer()[0].GetBuiltAt().AsTime().Equal(built) {

@@ -12,6 +12,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/secretops"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/outbound"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/texts"
@@ -38,7 +39,8 @@ func checkDashboard(d *warrenv1.DashboardSettings) error {
 	if d.GetIssuer() == "" {
 		broken = append(broken, reason.NewProblem("dashboard", "is missing: name the identity provider at which people sign in (--oidc-issuer)", at+"issuer"))
 	} else if !clusterspec.IsSecureURL(d.GetIssuer()) {
-		broken = append(broken, reason.NewProblem("dashboard", fmt.Sprintf("%q is not the https URL of an identity provider, such as https://id.example.com/realms/main", texts.Shorten(d.GetIssuer(), 80)), at+"issuer"))
+		const text = "%q is not the https URL of an identity provider, such as https://id.example.com/realms/main"
+		broken = append(broken, reason.NewProblem("dashboard", fmt.Sprintf(text, texts.Shorten(outbound.RedactURL(d.GetIssuer()), 80)), at+"issuer"))
 	}
 	if d.GetClientId() == "" {
 		broken = append(broken, reason.NewProblem("dashboard", "is missing: the identity provider shows it when you register the dashboard there (--oidc-client-id)", at+"client_id"))

@@ -16,6 +16,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/outbound"
 	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/registryclient"
 	"github.com/cuemby/warren/internal/specs"
@@ -64,12 +65,12 @@ func (h *Handler) ResolveImage(ctx context.Context, req *warrenv1.ResolveImageRe
 			return registryclient.Authenticator(req.GetLogin()), nil
 		}
 		return login(h.Store, h.Authority, specs.RegistryName(host))
-	})
+	}, h.Store.TrustedCAs()...)
 	switch {
 	case errors.Is(err, registryclient.ErrNotFound), errors.Is(err, registryclient.ErrDenied):
 		return nil, refusal.NotFound("%s: %v", req.GetImage(), err)
 	case err != nil:
-		return nil, refusal.Errorf(refusal.Away, "%s: %v", req.GetImage(), err)
+		return nil, refusal.Errorf(refusal.Away, "%s: %v", req.GetImage(), outbound.Explain(err))
 	case found.Digest == "":
 		return nil, refusal.Errorf(refusal.Away, "%s: the registry does not answer", req.GetImage())
 	}

@@ -1,0 +1,21 @@
+package view
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/cuemby/warren/internal/ctl/output"
+	"github.com/cuemby/warren/internal/outbound"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// trustedCAs returns a line for each private CA that the managers trust.
+func trustedCAs(spec *warrenv1.ClusterSpec) (lines []string) {
+	for _, text := range spec.GetTrustedCas() {
+		cas, _ := outbound.ParseCAs([]byte(text)) // the managers have checked it
+		for _, ca := range cas {
+			lines = append(lines, fmt.Sprintf("%s %s, valid until %s", ca.ID(), output.OneLine(ca.Subject.String()), ca.NotAfter.Format(time.DateOnly)))
+		}
+	}
+	return lines
+}
