@@ -16,7 +16,7 @@ type dashboardSettings struct {
 	OidcIssuer           *string  `group:"Dashboard" help:"URL of the identity provider (OpenID Connect)." placeholder:"URL"`
 	OidcClientID         *string  `group:"Dashboard" help:"ID that the identity provider has given the dashboard." placeholder:"ID"`
 	OidcClientSecretFile string   `type:"path" group:"Dashboard" help:"File with the client secret that belongs to this ID; - for standard input." placeholder:"FILE"`
-	OidcGroupsClaim      *string  `group:"Dashboard" help:"Claim that contains the groups of a person (default groups)." placeholder:"NAME"`
+	OidcGroupsClaim      *string  `group:"Dashboard" help:"Claim with a person's groups, such as realm_access.roles (default groups)." placeholder:"NAME"`
 	OidcRole             []string `sep:"none" group:"Dashboard" help:"Role of a group: viewer, operator or admin. People without such a group cannot sign in. Repeatable." placeholder:"GROUP=ROLE"`
 	OidcRoleRm           []string `sep:"none" group:"Dashboard" help:"Remove the role of a group. Repeatable." placeholder:"GROUP"`
 }

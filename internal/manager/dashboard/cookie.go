@@ -44,6 +44,7 @@ type session struct {
 type signIn struct {
 	State, Nonce, Verifier string
 	Path                   string // the view that the person wanted to open
+	GroupsScope            bool   // the request has asked for the scope groups
 	Expires                time.Time
 }
 

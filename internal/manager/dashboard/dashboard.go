@@ -46,7 +46,10 @@ type Handler struct {
 
 // New returns a Handler.
 func New(o Options) *Handler {
-	return &Handler{Options: o, page: page.Handler(inprocess.Transport{Handler: o.API, Logger: o.Logger}, &url.URL{Scheme: "https", Host: "manager"})}
+	return &Handler{
+		Options: o, provider: provider{client: newProviderClient(o.Store)},
+		page: page.Handler(inprocess.Transport{Handler: o.API, Logger: o.Logger}, &url.URL{Scheme: "https", Host: "manager"}),
+	}
 }
 
 // Serves reports whether a request is for the dashboard. On the unix socket there is none.

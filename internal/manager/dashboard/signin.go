@@ -7,7 +7,6 @@ import (
 	"crypto/subtle"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 	"net/url"
 	"path"
@@ -15,7 +14,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
-	"unicode"
 
 	"connectrpc.com/connect/v2"
 	"github.com/coreos/go-oidc/v3/oidc"
@@ -25,6 +23,7 @@ import (
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/outbound"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/texts"
@@ -45,6 +44,7 @@ const (
 // provider reads how the identity provider describes itself. All people who wait for a description
 // share one request, and its failure.
 type provider struct {
+	client   *http.Client
 	requests singleflight.Group
 	last     atomic.Pointer[description]
 }
@@ -59,9 +59,11 @@ type description struct {
 	}
 }
 
-var providerClient = &http.Client{
-	Timeout:   providerTimeout,
-	Transport: inputlimit.Transport{Next: http.DefaultTransport, Server: "the identity provider", Limit: 1 << 20},
+func newProviderClient(store *state.Store) *http.Client {
+	return &http.Client{
+		Timeout:   providerTimeout,
+		Transport: inputlimit.Transport{Next: outbound.Transport{CAs: store.TrustedCAs}, Server: "the identity provider", Limit: 1 << 20},
+	}
 }
 
 func (p *provider) get(ctx context.Context, issuer string) (*description, error) {
@@ -69,7 +71,7 @@ func (p *provider) get(ctx context.Context, issuer string) (*description, error)
 		return last, nil
 	}
 	shared, err, _ := p.requests.Do(issuer, func() (any, error) {
-		found, err := oidc.NewProvider(oidc.ClientContext(context.WithoutCancel(ctx), providerClient), issuer)
+		found, err := oidc.NewProvider(oidc.ClientContext(context.WithoutCancel(ctx), p.client), issuer)
 		if err != nil {
 			return nil, err
 		}
@@ -95,10 +97,6 @@ func (h *Handler) client(s state.Snapshot, r *http.Request) (*description, *oaut
 		ClientID: settings.GetClientId(), Endpoint: found.Endpoint(), RedirectURL: "https://" + r.Host + callbackPath,
 		Scopes: []string{oidc.ScopeOpenID, "profile", "email"},
 	}
-	// Some providers send the groups only if the client asks for them, and others refuse the scope.
-	if slices.Contains(found.supported.Scopes, defaultClaim) {
-		config.Scopes = append(config.Scopes, defaultClaim)
-	}
 	// Providers may also accept clients without a password, because of PKCE.
 	if secret := s.Secret(specs.SecretID(warrenv1.SecretKind_SECRET_KIND_SECRET, specs.DashboardSecret)); secret.GetSpec().GetForBackups() {
 		value, err := h.Authority.OpenSecret(s, secret.GetMeta().GetId(), specs.CurrentVersion(secret).GetNumber())
@@ -116,19 +114,29 @@ func (h *Handler) client(s state.Snapshot, r *http.Request) (*description, *oaut
 	return found, config, nil
 }
 
-// begin sends a person to the identity provider.
+// begin sends a person who has opened a view to the identity provider.
 func (h *Handler) begin(w http.ResponseWriter, r *http.Request, s state.Snapshot) {
-	_, config, err := h.client(s, r)
-	if err != nil {
-		h.fail(w, r, time.Now(), fmt.Errorf("the identity provider cannot be used: %w", err))
-		return
-	}
 	// path.Clean also removes a second slash at the start, after which browsers expect a host name.
 	to := (&url.URL{Path: path.Clean("/" + r.URL.Path), RawQuery: r.URL.RawQuery}).String()
 	if len(to) > maxPath {
 		to = "/"
 	}
-	started := signIn{State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Path: to, Expires: time.Now().Add(signInLife)}
+	h.redirect(w, r, s, signIn{Path: to, GroupsScope: true})
+}
+
+// redirect starts an attempt to sign in, with the path and the scope in `started`.
+func (h *Handler) redirect(w http.ResponseWriter, r *http.Request, s state.Snapshot, started signIn) {
+	found, config, err := h.client(s, r)
+	if err != nil {
+		h.fail(w, r, time.Now(), fmt.Errorf("the identity provider cannot be used: %w", err))
+		return
+	}
+	// Some providers send the groups only if the client asks for them, and others refuse the scope.
+	if started.GroupsScope = started.GroupsScope && slices.Contains(found.supported.Scopes, defaultClaim); started.GroupsScope {
+		config.Scopes = append(config.Scopes, defaultClaim)
+	}
+	started.State, started.Nonce, started.Verifier = rand.Text(), rand.Text(), oauth2.GenerateVerifier()
+	started.Expires = time.Now().Add(signInLife)
 	if err := h.setCookie(w, s, signInCookieOf(started.State), started, signInLife); err != nil {
 		h.fail(w, r, time.Now(), err)
 		return
@@ -148,7 +156,15 @@ func (h *Handler) finish(w http.ResponseWriter, r *http.Request, s state.Snapsho
 		return
 	}
 	removeCookie(w, cookie)
+	// Keycloak lists the scopes of all clients, but accepts only those of this client.
+	if query.Get("error") == "invalid_scope" && started.GroupsScope {
+		h.redirect(w, r, s, signIn{Path: started.Path})
+		return
+	}
 	if refused := query.Get("error"); refused != "" {
+		if refused == "invalid_scope" {
+			refused += " (allow the client the scopes openid, profile and email)"
+		}
 		h.fail(w, r, began, fmt.Errorf("the identity provider has refused the sign-in: %s", texts.Shorten(strings.TrimSpace(refused+" "+query.Get("error_description")), maxPath)))
 		return
 	}
@@ -205,7 +221,11 @@ func noRole(name, claim string, groups []string, unset bool) message {
 // fail shows why a person cannot sign in. Details can be secret, so only the log has them.
 func (h *Handler) fail(w http.ResponseWriter, r *http.Request, began time.Time, err error) {
 	h.Record(r.Context(), began, rpc.NewError(connect.CodeUnavailable, err))
-	show(w, http.StatusBadGateway, message{Title: "You cannot sign in at the moment", Text: []string{"The audit log of the managers contains the reason."}, Link: "/", Action: "Try again"})
+	text := "The audit log of the managers contains the reason."
+	if errors.Is(err, errSignedWithSecret) {
+		text = "For administrators: " + errSignedWithSecret.Error() + "."
+	}
+	show(w, http.StatusBadGateway, message{Title: "You cannot sign in at the moment", Text: []string{text}, Link: "/", Action: "Try again"})
 }
 
 // signOut ends a session in this browser.
@@ -217,88 +237,4 @@ func signOut(w http.ResponseWriter, r *http.Request) {
 	removeCookie(w, sessionCookie)
 	removeCookie(w, nameCookie)
 	http.Redirect(w, r, signedOutPath, http.StatusSeeOther)
-}
-
-// claims is what the identity provider says about a person.
-type claims map[string]any
-
-// claims exchanges the code that the identity provider has given a person for the person's claims.
-func (h *Handler) claims(r *http.Request, s state.Snapshot, started signIn, code string) (claims, error) {
-	ctx := oidc.ClientContext(r.Context(), providerClient)
-	found, config, err := h.client(s, r)
-	if err != nil {
-		return nil, err
-	}
-	token, err := config.Exchange(ctx, code, oauth2.VerifierOption(started.Verifier))
-	if err != nil {
-		return nil, fmt.Errorf("the identity provider has refused the code, or the dashboard as its client: %w", err)
-	}
-	text, _ := token.Extra("id_token").(string)
-	id, err := found.Verifier(&oidc.Config{ClientID: config.ClientID}).Verify(ctx, text)
-	if err != nil {
-		return nil, fmt.Errorf("the ID token of the identity provider is invalid: %w", err)
-	}
-	if id.Subject == "" {
-		return nil, errors.New("the ID token of the identity provider names no person")
-	}
-	if subtle.ConstantTimeCompare([]byte(id.Nonce), []byte(started.Nonce)) != 1 {
-		return nil, errors.New("the ID token of the identity provider belongs to another sign-in")
-	}
-	all := claims{}
-	if err := id.Claims(&all); err != nil {
-		return nil, err
-	}
-	claim := cmp.Or(s.Cluster().GetSpec().GetDashboard().GetGroupsClaim(), defaultClaim)
-	if _, ok := all[claim]; ok || found.UserInfoEndpoint() == "" {
-		return all, nil
-	}
-	// Some providers keep their ID tokens small.
-	info, err := found.UserInfo(ctx, oauth2.StaticTokenSource(token))
-	if err != nil {
-		return nil, fmt.Errorf("the identity provider does not describe the user: %w", err)
-	}
-	if info.Subject != id.Subject { // OpenID Connect Core 1.0, section 5.3.2
-		return nil, errors.New("the identity provider has described another user")
-	}
-	more := claims{}
-	if err := info.Claims(&more); err != nil {
-		return nil, err
-	}
-	maps.Copy(more, all) // the signed claims have precedence
-	return more, nil
-}
-
-func (c claims) text(name string) string {
-	text, _ := c[name].(string)
-	return text
-}
-
-// name returns the name of the person for the audit log.
-func (c claims) name() string {
-	name := strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return -1
-	}, cmp.Or(c.text("preferred_username"), c.text("email"), c.text("sub")))
-	return cmp.Or(texts.Shorten(name, maxName), "unknown")
-}
-
-// groups returns the groups in a claim. Some providers send a single group as text. If the claim is
-// the person's address, only a verified one counts: at some providers, people can enter any address.
-func (c claims) groups(claim string) []string {
-	if claim == "email" && fmt.Sprint(c["email_verified"]) != "true" { // some providers send it as text
-		return nil
-	}
-	if one := c.text(claim); one != "" {
-		return []string{one}
-	}
-	list, _ := c[claim].([]any)
-	var groups []string
-	for _, item := range list {
-		if group, ok := item.(string); ok {
-			groups = append(groups, group)
-		}
-	}
-	return groups
 }
