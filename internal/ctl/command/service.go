@@ -33,6 +33,7 @@ type Service struct {
 	Resume    ServiceResume    `cmd:"" aliases:"continue,unpause" help:"Resume paused rollouts."`
 	Abort     ServiceAbort     `cmd:"" aliases:"cancel" help:"Abandon running rollouts and roll back."`
 	Promote   ServicePromote   `cmd:"" help:"Start the next step of canary rollouts, and switch blue-green rollouts to the new tasks."`
+	Accept    ServiceAccept    `cmd:"" help:"Accept the rollback of a failed update, and close its alert."`
 	Rebalance ServiceRebalance `cmd:"" help:"Spread the tasks of services evenly over the nodes."`
 
 	Rm ServiceRm `cmd:"" aliases:"remove,delete" help:"Remove services."`

@@ -27,7 +27,7 @@ type System struct {
 
 // SystemInfo is the command `system info`.
 type SystemInfo struct {
-	Check  bool   `help:"End with exit code 1 if a manager, a node, a volume or a service is degraded, down or failed."`
+	Check  bool   `help:"End with exit code 1 if a manager, a node, a volume, a service or a schedule is degraded, down or failed."`
 	Output string `short:"o" enum:"text,json,yaml" default:"text" help:"Output format: text, json or yaml." placeholder:"FORM"`
 }
 
@@ -72,6 +72,13 @@ func (s *Session) system(ctx context.Context) (view.System, error) {
 	}
 	if f.Schedules, err = schedules.all(ctx, s); err != nil {
 		return view.System{}, err
+	}
+	if len(f.Schedules) > 0 {
+		alerts, err := s.Alerts.ListAlerts(ctx, &warrenv1.ListAlertsRequest{})
+		if err != nil && connect.CodeOf(err) != connect.CodeUnimplemented { // earlier managers lack this call
+			return view.System{}, err
+		}
+		f.Alerts = alerts.GetAlerts()
 	}
 	if f.Tasks, err = s.ListTasks(ctx, "", "", false); err != nil {
 		return view.System{}, err

@@ -120,5 +120,11 @@ func (f Facts) problems(now time.Time) []SystemProblem {
 			add("service", e.GetService().GetSpec().GetName(), e.GetCondition())
 		}
 	}
+	for _, a := range f.Alerts {
+		if a.GetObject() == warrenv1.EventObject_EVENT_OBJECT_SCHEDULE { // its condition is in no other list
+			_, why, _ := strings.Cut(a.GetProblem(), ": ") // the line names the schedule already
+			add("schedule", a.GetObjectName(), &warrenv1.Condition{State: a.GetState(), Since: a.GetSince(), Reason: why, Remedy: a.GetRemedy()})
+		}
+	}
 	return all
 }

@@ -136,6 +136,7 @@ type Facts struct {
 	Schedules []*warrenv1.Schedule
 	Tasks     []*warrenv1.TaskEntry
 	Trust     *warrenv1.Trust
+	Alerts    []*warrenv1.Alert
 }
 
 // NewSystem returns the summary of a cluster.
@@ -194,7 +195,8 @@ func (p System) warnings(f Facts, now time.Time) []string {
 	}
 	var away []string
 	for _, e := range f.Nodes {
-		if now := e.GetNode().GetStatus().GetState(); now != warrenv1.NodeState_NODE_STATE_READY {
+		listed := specs.IsProblem(e.GetCondition().GetState()) // under Problems
+		if now := e.GetNode().GetStatus().GetState(); now != warrenv1.NodeState_NODE_STATE_READY && !listed {
 			away = append(away, nodeName(e.GetNode().GetFacts().GetHostname(), e.GetNode().GetMeta().GetId())+" is "+NodeState(now))
 		}
 	}

@@ -45,7 +45,7 @@ type alerts struct {
 	wakes   map[string]time.Time // when to look at an object again, even if nothing changes
 	last    []string             // the objects of the last decision
 	decided time.Time            // when the loop has last looked at objects
-	working workingSince
+	memory
 	// These are set if the certificates of routes, or the status of a node, have changed since.
 	routes, nodes bool
 }
@@ -65,7 +65,7 @@ func (a *alerts) Declare() loop.Declaration { return declaration }
 
 // Reset implements loop.Loop.
 func (a *alerts) Reset(s state.Snapshot) {
-	*a = alerts{dirty: map[string]bool{}, wakes: map[string]time.Time{}, working: workingSince{}}
+	*a = alerts{dirty: map[string]bool{}, wakes: map[string]time.Time{}, memory: memory{workingSince{}, map[string]map[sighting]time.Time{}}}
 	for key := range all(s) {
 		a.dirty[key] = true
 	}
@@ -129,6 +129,7 @@ func (a *alerts) Refused(loop.Proposal) {
 func (a *alerts) Decide(s state.Snapshot, now time.Time) (d loop.Decision) {
 	if len(s.Cluster().GetSpec().GetAlerts()) == 0 {
 		clear(a.working)
+		clear(a.seen)
 		if s.Cluster().GetAlerts() != nil {
 			d.Proposals = []loop.Proposal{{Key: clusterKey, Transaction: write(s.Cluster(), nil, now)}}
 		}
@@ -140,7 +141,7 @@ func (a *alerts) Decide(s state.Snapshot, now time.Time) (d loop.Decision) {
 	a.last = a.take(s, now)
 	if len(a.last) > 0 {
 		a.decided = now
-		transaction, wakes := decide(newFinder(s, now, a.working), a.last)
+		transaction, wakes := decide(newFinder(s, now, a.memory), a.last)
 		maps.Copy(a.wakes, wakes)
 		if transaction != nil {
 			d.Proposals = []loop.Proposal{{Key: clusterKey, Transaction: transaction}}

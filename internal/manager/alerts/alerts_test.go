@@ -123,7 +123,7 @@ func TestProblems(t *testing.T) {
 		}), ""},
 		"full disk": {node(func(n *warrenv1.Node) {
 			ready(n)
-			n.Status.Faults = []*warrenv1.NodeFault{{Kind: specs.DiskFault}}
+			n.Status.Faults = []*warrenv1.NodeFault{{Kind: specs.DiskFault, Since: timestamppb.New(statetest.Epoch)}}
 		}), "is degraded: "},
 		"failed schedule":      {schedule(complete, failed, skipped), "no space"},
 		"schedule after retry": {schedule(failed, complete), ""},

@@ -22,7 +22,7 @@ func TestAlertWhenAutomaticUpdatesCannotWork(t *testing.T) {
 			},
 		}
 	}))
-	if found := newFinder(store.Snapshot(), statetest.Epoch, nil).find(serviceKey + "/web"); len(found.problems) > 0 || !found.next.Equal(at) {
+	if found := newFinder(store.Snapshot(), statetest.Epoch, memory{}).find(serviceKey + "/web"); len(found.problems) > 0 || !found.next.Equal(at) {
 		t.Errorf("at first: %v, next look at %v", found.problems, found.next)
 	}
 	if alerts := run(t, store, at); len(alerts) != 1 || !strings.HasSuffix(alerts[0].GetProblem(), "app:1 cannot be checked: status 502") {

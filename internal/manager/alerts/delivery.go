@@ -15,7 +15,7 @@ import (
 )
 
 // maxError limits the length of a recorded error, in bytes.
-const maxError = 300
+const maxError = 500
 
 // Batch is the content of one message to a receiver.
 type Batch struct {
@@ -30,13 +30,13 @@ type Batch struct {
 // The transaction must be written before the message is sent: if the leader then fails, the next
 // leader knows that the receiver may be waiting for the solution.
 func Prepare(s state.Snapshot, t *state.Transaction, receiver string, now time.Time) Batch {
-	b, f := Batch{receiver: receiver}, newFinder(s, now, nil)
+	b, f := Batch{receiver: receiver}, newFinder(s, now, memory{})
 	after := proto.CloneOf(s.Cluster().GetAlerts())
 	for _, stored := range clusterspec.Waiting(after, receiver) {
 		described := stored
 		if stored.GetSolvedAt() == nil {
 			p := f.find(keyOf(stored)).get(stored.GetKey())
-			if p == nil {
+			if f.isOver(p, stored) {
 				continue
 			}
 			described = p.describe(stored)
@@ -60,12 +60,16 @@ func (b Batch) Record(s state.Snapshot, t *state.Transaction, accepted int, fail
 	state.Update(t, s.Cluster(), func(c *warrenv1.Cluster) {
 		if d := deliver(c, b.receiver, failure, now); failure != nil {
 			d.FailingSince = cmp.Or(d.GetFailingSince(), d.GetAt())
+			if accepted > 0 {
+				d.AcceptedAt = d.GetAt()
+			}
 		}
 		for _, alert := range c.GetAlerts().GetAlerts() {
-			// If the problem was solved or has become worse since, another message follows.
+			// If the problem was solved, has become worse or has happened again since, another message follows.
 			sent := slices.ContainsFunc(b.stored[:accepted], func(a *warrenv1.Alert) bool {
 				worse := isOutage(alert.GetState()) && !isOutage(a.GetState())
-				return a.GetKey() == alert.GetKey() && proto.Equal(a.GetSolvedAt(), alert.GetSolvedAt()) && !worse
+				return a.GetKey() == alert.GetKey() && proto.Equal(a.GetSolvedAt(), alert.GetSolvedAt()) && !worse &&
+					proto.Equal(a.GetHappenedAt(), alert.GetHappenedAt())
 			})
 			if sent {
 				alert.Pending, alert.Informed = without(alert.GetPending(), b.receiver), without(alert.GetInformed(), b.receiver)
@@ -90,7 +94,7 @@ func deliver(c *warrenv1.Cluster, receiver string, failure error, now time.Time)
 	}
 	d.At = timestamppb.New(now)
 	if failure == nil {
-		d.Error, d.FailingSince = "", nil
+		d.Error, d.FailingSince, d.AcceptedAt = "", nil, d.GetAt()
 	} else {
 		d.Error = texts.Shorten(oneLine(failure.Error()), maxError)
 	}

@@ -24,7 +24,7 @@ func List(s state.Snapshot, now time.Time) (list []*warrenv1.Alert) {
 			open[alert.GetKey()] = alert
 		}
 	}
-	f := newFinder(s, now, nil)
+	f := newFinder(s, now, memory{})
 	for _, key := range slices.Compact(slices.Sorted(all(s))) {
 		for _, p := range f.find(key).problems {
 			if stored := open[p.GetKey()]; stored != nil || p.due(now) {
@@ -53,7 +53,7 @@ func Count(s state.Snapshot, receiver string, now time.Time) (n uint32) {
 // describe returns the problem as people see it. `stored` is its alert, or nil.
 func (p *problem) describe(stored *warrenv1.Alert) *warrenv1.Alert {
 	a := proto.CloneOf(p.Alert)
-	a.Since, a.Pending = cmp.Or(stored.GetSince(), a.GetSince()), stored.GetPending()
+	a.Since, a.Pending, a.Incident = cmp.Or(stored.GetSince(), a.GetSince()), stored.GetPending(), stored.GetIncident()
 	a.Remedy = oneLine(a.GetRemedy())
 	a.Command = cmp.Or(a.GetCommand(), "warrenctl why "+texts.Enum(a.GetObject())+" "+a.GetObjectName())
 	var down, degraded []string

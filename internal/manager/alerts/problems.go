@@ -28,6 +28,8 @@ type problem struct {
 	*warrenv1.Alert
 	// from is the time from which the problem also opens a new alert. Zero means never.
 	from time.Time
+	// planned and secondary are as in condition.Problem.
+	planned, secondary bool
 }
 
 func (p *problem) due(now time.Time) bool { return p != nil && !p.from.IsZero() && !now.Before(p.from) }
@@ -42,12 +44,11 @@ func (p *problem) with(c *warrenv1.Condition) {
 type finder struct {
 	condition.Judge
 	now time.Time
-	// working is nil outside the control loop.
-	working workingSince
+	memory
 }
 
-func newFinder(s state.Snapshot, now time.Time, working workingSince) finder {
-	return finder{condition.New(s, now), now, working}
+func newFinder(s state.Snapshot, now time.Time, m memory) finder {
+	return finder{condition.New(s, now), now, m}
 }
 
 // findings are the problems of one object.
@@ -55,7 +56,8 @@ type findings struct {
 	finder
 	about    *warrenv1.Alert // the fields that all problems share; the key is that of the object
 	problems []*problem
-	next     time.Time // when to look at the object again, even if nothing changes
+	watched  map[sighting]time.Time // the next value of the object's entry in memory.seen
+	next     time.Time              // when to look at the object again, even if nothing changes
 }
 
 // find returns the problems of one object. The key has the form KIND/ID. An object that does not exist
@@ -82,6 +84,9 @@ func (f finder) find(key string) *findings {
 	}
 	for _, p := range found.problems {
 		found.wake(p.from)
+	}
+	if delete(f.seen, key); len(found.watched) > 0 {
+		f.seen[key] = found.watched
 	}
 	return found
 }
@@ -114,11 +119,17 @@ func (f *findings) describe(object warrenv1.EventObject, id, name string, receiv
 	f.about.Object, f.about.ObjectId, f.about.ObjectName, f.about.Receivers = object, id, name, receivers
 }
 
-// add adds a problem whose alert can be sent at once. `kind` is part of the alert's key, which
-// webhooks receive, so the kinds of released versions must not change.
+// alert returns a new alert about the object. `kind` is part of its key, which webhooks receive, so the
+// kinds of released versions must not change.
+func (f *findings) alert(kind, text string) *warrenv1.Alert {
+	a := proto.CloneOf(f.about)
+	a.Key, a.Problem = a.GetKey()+"/"+kind, text
+	return a
+}
+
+// add adds a problem whose alert can be sent at once.
 func (f *findings) add(kind, format string, args ...any) *problem {
-	p := &problem{proto.CloneOf(f.about), f.now}
-	p.Key, p.Problem = p.GetKey()+"/"+kind, fmt.Sprintf(format, args...)
+	p := &problem{Alert: f.alert(kind, fmt.Sprintf(format, args...)), from: f.now}
 	f.problems = append(f.problems, p)
 	return p
 }
@@ -152,35 +163,36 @@ func (f *findings) service(service *warrenv1.Service) {
 	c := f.OfService(service, p)
 	f.wake(c.GetValidUntil().AsTime())
 	worked := f.working.observe(f, service, c)
-	paused := f.rollout(service, p, c)
+	f.rollback(service, p.GetRunsToEnd())
+	paused := f.pausedRollout(service, p, c)
 	if wrong := f.ServiceProblem(service, p, worked); wrong != nil {
 		stuck := f.add("stuck", "service %s %s%s", name, verb(wrong.GetState()), because(wrong.GetReason()))
-		stuck.with(wrong.Condition)
-		if stuck.from = wrong.From; paused {
+		if f.watch(stuck, *wrong); paused {
 			stuck.from = time.Time{}
 		}
 	}
 }
 
-// rollout adds the problem of an update that has failed. It reports whether the update is paused: this
-// problem then includes the condition c of the service.
-func (f *findings) rollout(service *warrenv1.Service, p *warrenv1.ServiceProgress, c *warrenv1.Condition) (paused bool) {
+// pausedRollout adds the problem of an update that has failed and is paused, and reports whether there
+// is one. This problem includes the condition c of the service.
+func (f *findings) pausedRollout(service *warrenv1.Service, p *warrenv1.ServiceProgress, c *warrenv1.Condition) bool {
 	name, r := service.GetSpec().GetName(), service.GetRollout()
-	switch {
-	case r.GetRollback() && r.GetReason() != nil:
-		f.add("rollback", "the update of service %s was rolled back%s", name, because(r.GetMessage())).Remedy = f.RolloutRemedy(service, p)
-	case r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_PAUSED && !service.GetOrders().GetPaused():
-		found := f.add("paused", "the update of service %s has failed and is paused%s", name, because(r.GetMessage()))
-		found.State = condition.Degraded
-		if isOutage(c.GetState()) {
-			found.with(c)
-			found.Problem += "; the service " + verb(c.GetState())
-			found.from = c.GetSince().AsTime().Add(condition.OutageTime)
-		}
-		found.Remedy = f.RolloutRemedy(service, p)
-		return true
+	if r.GetState() != warrenv1.RolloutState_ROLLOUT_STATE_PAUSED || service.GetOrders().GetPaused() {
+		return false
 	}
-	return false
+	kind := "update"
+	if r.GetRollback() {
+		kind = "rollback"
+	}
+	found := f.add("paused", "the %s of service %s has failed and is paused%s", kind, name, because(r.GetMessage()))
+	found.State = condition.Degraded
+	if isOutage(c.GetState()) {
+		found.with(c)
+		found.Problem += "; the service " + verb(c.GetState())
+		found.from = c.GetSince().AsTime().Add(condition.OutageTime)
+	}
+	found.Remedy = f.RolloutRemedy(service, p)
+	return true
 }
 
 // routes adds the overdue certificates of a service's routes, one for each host.
@@ -227,8 +239,7 @@ func (f *findings) node(node *warrenv1.Node) {
 	f.wake(f.OfNode(node).GetValidUntil().AsTime())
 	for _, wrong := range f.NodeProblems(node) {
 		p := f.add(wrong.Kind, "node %s %s", name, verb(wrong.GetState()))
-		p.with(wrong.Condition)
-		if p.from = wrong.From; wrong.Kind != "down" {
+		if f.watch(p, wrong); wrong.Kind != "down" {
 			p.Problem += because(wrong.GetReason())
 		}
 	}
@@ -254,6 +265,14 @@ func (f *findings) schedule(schedule *warrenv1.Schedule) {
 	if c := f.FailedRun(schedule); c != nil {
 		p := f.add("failed", "schedule %s has failed%s", name, because(c.GetMessage()))
 		p.State, p.Remedy = condition.Failed, c.GetRemedy()
+		for _, run := range schedule.GetRuns() {
+			switch run.GetState() {
+			case warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_FAILED:
+				p.Since = cmp.Or(p.GetSince(), run.GetEndedAt())
+			case warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_COMPLETE:
+				p.Since = nil
+			}
+		}
 	}
 }
 

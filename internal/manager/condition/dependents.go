@@ -2,6 +2,7 @@ package condition
 
 import (
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -15,7 +16,7 @@ func (s Judge) OfService(service *warrenv1.Service, p *warrenv1.ServiceProgress)
 	s.own(service, p)
 	c := proto.CloneOf(s.withDependencies(service))
 	if c.GetState() == Down || c.GetState() == Failed {
-		affect(c, s.affectedServices(s.dependents(service)))
+		affect(c, s.affectedServices(slices.DeleteFunc(s.dependents(service), s.downByItself)))
 	}
 	return c
 }

@@ -27,6 +27,7 @@ func (s Judge) faultCauses(all *causes, n *warrenv1.Node) {
 			c.rank, c.key, c.remedy = startFailure, "runtime", runtimeRemedy(name)
 		case specs.OverlayFault:
 			c.rank, c.key, c.remedy = nodeDown, "overlay unreachable", s.overlayRemedy(n)
+			c.message += "; requests that enter through this node fail, unless their service has a task there"
 			if f.GetConfirmed() {
 				c.message += "; its tasks get connections from other nodes only if their service has no other task"
 			}

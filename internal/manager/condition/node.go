@@ -35,7 +35,7 @@ func (s Judge) OfNode(n *warrenv1.Node) *warrenv1.Condition {
 // affectedByNode returns the volumes with data on a node, the services that have or have just lost a
 // task there, and the services that depend on these.
 func (s Judge) affectedByNode(n *warrenv1.Node) (objects []*warrenv1.AffectedObject) {
-	var services []*warrenv1.Service
+	services := s.entering(n)
 	for t := range s.TasksByNode(n.GetMeta().GetId()) {
 		if lifecycle.Wanted(t) || isDown(n) && t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_LOST {
 			services = append(services, s.Service(t.GetServiceId()))
@@ -138,8 +138,8 @@ func (s Judge) machineCauses(n *warrenv1.Node) causes {
 	if status.GetOverlay().GetState() == warrenv1.OverlayState_OVERLAY_STATE_FAILED {
 		all.add(cause{rank: surroundings, state: Degraded, key: "overlay", message: "its overlay has failed" + reasonSuffix(firstLine(status.GetOverlay().GetError()))})
 	}
-	if blocked := status.GetOverlay().GetFirewall(); blocked != "" {
-		all.add(cause{rank: surroundings, state: Degraded, key: "firewall", message: blocked})
+	if c, is := s.firewallCause(n); is {
+		all.add(c)
 	}
 	if status.GetOverlay().GetIpv6() == warrenv1.OverlayIpv6_OVERLAY_IPV6_FAILED {
 		all.add(cause{rank: surroundings, key: "ipv6", message: "its tasks have no IPv6" + reasonSuffix(firstLine(status.GetOverlay().GetIpv6Problem()))})

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/progress"
@@ -41,55 +43,79 @@ type Problem struct {
 	// From is the time from which the problem needs a person. It is zero if the problem is the
 	// consequence of another one, or of a user's command.
 	From time.Time
+	// Wait is how long the problem may last until it needs a person. Zero means that only From counts. A
+	// caller that has watched the problem for this time need not wait for From, which moves while tasks
+	// stop. If the condition has no Since, only such a caller knows when the problem began.
+	Wait time.Duration
+	// Planned is set if the service is down because its tasks were stopped, as in an update or a backup.
+	Planned bool
+	// Secondary is set if the service only lacks a dependency.
+	Secondary bool
 }
 
 // ServiceProblem returns the problem of a service that is no job, or nil if the service works. `worked`
 // is true if the caller has seen the service work: the stored tasks do not show short runs.
 func (s Judge) ServiceProblem(service *warrenv1.Service, p *warrenv1.ServiceProgress, worked bool) *Problem {
 	c, own := s.OfService(service, p), s.own(service, p)
-	switch {
-	case specs.IsProblem(own.GetState()) && !specs.AwaitsDependencies(service):
-		return &Problem{Condition: c, From: s.survey(service, p).lastingFrom(own, worked)}
+	found := &Problem{Condition: c}
+	switch awaits := specs.AwaitsDependencies(service); {
+	case specs.IsProblem(own.GetState()) && !awaits:
+		v := s.survey(service, p)
+		found.Planned = own.GetState() == Down && len(v.faults) == 0 && !v.unplanned
+		if found.Wait = v.patience(own, worked); found.Wait > 0 {
+			found.From = times.Later(own.GetSince().AsTime(), service.GetMeta().GetCreatedAt().AsTime()).Add(found.Wait)
+			if stuck := p.GetStuckAt(); stuck != nil {
+				found.From = times.Earlier(found.From, stuck.AsTime())
+			}
+		}
+	case own.GetState() == Changing && p.GetServing() == 0 && !awaits:
+		found.Condition, found.Planned = proto.CloneOf(own), true
+		found.State = Down
+		if v := s.survey(service, p); !v.ends() && (worked || v.hasWorked()) {
+			found.Wait = stopTime
+		}
 	case specs.IsProblem(c.GetState()):
-		return &Problem{Condition: c}
+		found.Secondary = true
 	case c.GetState() == Changing && p.GetServing() == 0:
 		c.State = Down
-		return &Problem{Condition: c}
+	default:
+		return nil
 	}
-	return nil
+	return found
 }
 
-// lastingFrom returns the value of Problem.From for a service whose own condition is a problem.
-func (v *survey) lastingFrom(own *warrenv1.Condition, worked bool) time.Time {
-	since := times.Later(own.GetSince().AsTime(), v.service.GetMeta().GetCreatedAt().AsTime())
+// patience returns the value of Problem.Wait for a service whose own condition is a problem.
+func (v *survey) patience(own *warrenv1.Condition, worked bool) time.Duration {
 	desired, down := int(v.progress.GetDesired()), own.GetState() == Down
-	var wait time.Duration
 	switch {
 	case own.GetState() == Failed, desired == 0:
-		wait = OutageTime
+		return OutageTime
 	case len(v.faults) == 0 && v.flaws.only(outOfMemory, programExit, unhealthy) && !down:
-		return time.Time{} // the programs run again: if they keep crashing, slots will be without a task
+		return 0 // the programs run again: if they keep crashing, slots will be without a task
+	case !down && v.onlyOverlayFails():
+		return 0
 	case len(v.faults) == 0 && !down:
-		wait = degradedTime
+		return degradedTime
 	case v.faults.only(noNodeFits) && !down && v.fitsDrainedNode():
-		return time.Time{}
+		return 0
 	case v.faults.only(noNodeFits) && (!down || !worked && !v.hasWorked()):
-		wait = placementTime
+		return placementTime
 	case !worked && !v.hasWorked():
-		wait = firstStartTime
+		return firstStartTime
 	case down && len(v.faults) == 0:
-		wait = stopTime
+		return stopTime
 	case down:
-		wait = OutageTime
+		return OutageTime
 	case v.faults.only(nodeDown) && 2*v.available >= desired: // the problem of the node names the service
-		wait = RebootTime
-	default:
-		wait = degradedTime
+		return RebootTime
 	}
-	if stuck := v.progress.GetStuckAt(); stuck != nil {
-		return times.Earlier(since.Add(wait), stuck.AsTime())
-	}
-	return since.Add(wait)
+	return degradedTime
+}
+
+// downByItself reports whether a service would also be down if its dependencies worked.
+func (s Judge) downByItself(service *warrenv1.Service) bool {
+	return s.own(service, nil).GetState() == Down && !specs.AwaitsDependencies(service) &&
+		s.survey(service, progress.Summary(s.Snapshot, service)).faults.only(imagePull, nodeDown, noNodeFits)
 }
 
 // only reports whether there are causes, and all of them have one of the ranks.
@@ -159,14 +185,19 @@ func (s Judge) NodeProblems(n *warrenv1.Node) (problems []Problem) {
 		case !specs.IsProblem(c.state) || c.rank == nodeUnconnected || isDown(n):
 			continue
 		}
-		if slices.ContainsFunc(problems, func(p Problem) bool { return p.Kind == kind }) {
+		if kind == "firewall" { // it is the usual cause of an overlay fault, and needs no second alert
+			kind = "overlay"
+		}
+		if i := slices.IndexFunc(problems, func(p Problem) bool { return p.Kind == kind }); i >= 0 {
+			if c.key == "firewall" {
+				problems[i].Remedy = c.message + "; " + c.remedy
+			}
 			continue
 		}
-		since := time.Unix(0, c.at)
-		p := Problem{Condition: s.condition(c.state, since, causes{c}.list()), Kind: kind}
+		p := Problem{Condition: s.condition(c.state, time.Unix(0, c.at), causes{c}.list()), Kind: kind}
 		p.Affected, p.AffectedCount = whole.GetAffected(), whole.GetAffectedCount()
 		if !isDrained(n) {
-			p.From = p.GetSince().AsTime().Add(wait)
+			p.From, p.Wait = p.GetSince().AsTime().Add(wait), wait
 		}
 		problems = append(problems, p)
 	}

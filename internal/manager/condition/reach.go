@@ -3,6 +3,7 @@ package condition
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/specs"
@@ -12,8 +13,9 @@ import (
 // reachCauses adds a cause if other nodes cannot reach a task, although it serves.
 func (s Judge) reachCauses(all *causes, t *warrenv1.Task) {
 	id := t.GetNodeId()
-	if blocked := s.Node(id).GetStatus().GetOverlay().GetFirewall(); blocked != "" {
-		all.add(cause{rank: surroundings, key: "firewall", objects: []string{s.NodeName(id)}, noun: "node", message: blocked})
+	if c, is := s.firewallCause(s.Node(id)); is {
+		c.objects, c.noun = []string{s.NodeName(id)}, "node"
+		all.add(c)
 	}
 	if c, is := s.unreachable(t); is {
 		all.add(c)
@@ -74,6 +76,54 @@ func (s Judge) entranceCauses(all *causes, service *warrenv1.Service) {
 
 func (s Judge) overlayRemedy(n *warrenv1.Node) string {
 	return fmt.Sprintf("allow %d/udp between %s and the other nodes, also in firewalls in front of the machines; "+
-		"`warrenctl network check` tests all connections",
+		"`warrenctl network check` tests all connections; until then, remove %[2]s from your load balancer or DNS",
 		n.GetStatus().GetOverlay().GetListenPort(), s.NodeName(n.GetMeta().GetId()))
+}
+
+// firewallCause reports whether the firewall of a node blocks the overlay. If so, it also returns the
+// cause, whose message ends with what the firewall must accept.
+func (s Judge) firewallCause(n *warrenv1.Node) (c cause, is bool) {
+	blocked := n.GetStatus().GetOverlay().GetFirewall()
+	if blocked == "" {
+		return c, false
+	}
+	return cause{
+		rank: surroundings, state: Degraded, key: "firewall", message: blocked,
+		remedy: fmt.Sprintf("until this firewall is corrected, requests that enter through %s can fail: remove it from your "+
+			"load balancer or DNS; `warrenctl network check` tests all connections", s.NodeName(n.GetMeta().GetId())),
+	}, true
+}
+
+// entering returns the services whose requests can enter through a node that reaches no other node.
+func (s Judge) entering(n *warrenv1.Node) (services []*warrenv1.Service) {
+	if !specs.Fault(n, specs.OverlayFault).GetIsolated() || isDown(n) {
+		return nil
+	}
+	for service := range s.Services() {
+		routed := len(service.GetSpec().GetRoutes()) > 0 && n.GetFacts().GetIngressVersion() != ""
+		if routed || len(service.GetEndpoint().GetPorts()) > 0 {
+			services = append(services, service)
+		}
+	}
+	return services
+}
+
+// onlyOverlayFails reports whether the alerts about the overlay of nodes tell everything about a degraded
+// service. This is not so if the service has its own receivers, or if such a node is drained, and
+// therefore has no alerts.
+func (v *survey) onlyOverlayFails() bool {
+	other := func(c cause) bool {
+		kind, _, _ := strings.Cut(c.key, " ")
+		return kind != "firewall" && kind != "unreachable" && kind != "entrance"
+	}
+	if len(v.service.GetSpec().GetAlerts()) > 0 || slices.ContainsFunc(slices.Concat(v.faults, v.flaws), other) {
+		return false
+	}
+	for n := range v.Nodes() {
+		blocked := specs.Fault(n, specs.OverlayFault) != nil || n.GetStatus().GetOverlay().GetFirewall() != ""
+		if blocked && isDrained(n) && !isDown(n) {
+			return false
+		}
+	}
+	return true
 }

@@ -335,7 +335,8 @@ func (s Judge) rolloutCauses(all *causes, service *warrenv1.Service, runsToEnd b
 	case r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_WAITING:
 		about.message = fmt.Sprintf("the rollout to revision %d waits to be promoted%s%s", r.GetTo(), s.since(r.GetSince()), why)
 		about.remedy = fmt.Sprintf("promote it: `warrenctl service promote %s`%s", name, orRollBack)
-	case r.GetRollback() && r.GetTo() == service.GetRevision() && s.Revision(service.GetMeta().GetId(), r.GetFrom()).GetFailure() != "":
+	case r.GetRollback() && r.GetTo() == service.GetRevision() && s.Revision(service.GetMeta().GetId(), r.GetFrom()).GetFailure() != "" &&
+		!RollbackAccepted(service):
 		failure := s.Revision(service.GetMeta().GetId(), r.GetFrom()).GetFailure()
 		verb := "the service rolled back"
 		about.rank = rolledBack
@@ -343,7 +344,7 @@ func (s Judge) rolloutCauses(all *causes, service *warrenv1.Service, runsToEnd b
 			about.rank, verb = intended, "the service is rolling back"
 		}
 		about.message = fmt.Sprintf("the rollout to revision %d failed, and %s to revision %d: %s", r.GetFrom(), verb, r.GetTo(), failure)
-		about.remedy = cmp.Or(s.failureRemedy(service, runsToEnd), fmt.Sprintf("correct what failed and update it again: `warrenctl service update %s`", name))
+		about.remedy = s.RollbackRemedy(service, runsToEnd)
 		s.failuresOf(all, service, r.GetFrom())
 	case service.GetOrders().GetPaused() && s.outdated(service):
 		about.message = "the next rollout is paused" + by(service.GetOrders().GetBy())
