@@ -75,7 +75,7 @@ func CheckReceiverValue(r *warrenv1.AlertReceiver, value []byte) string {
 			return "the URL is ambiguous: " + outbound.EscapeLogin
 		}
 		if err != nil || u.Hostname() == "" || u.Scheme != "https" && u.Scheme != "http" {
-			return "the receiver needs a valid URL that begins with https:// or http://"
+			return "the receiver needs a URL that begins with https:// or http://"
 		}
 		if r.GetKind() == warrenv1.AlertKind_ALERT_KIND_NTFY && strings.Trim(u.Path, "/") == "" {
 			return "the URL has no topic: it must look like https://ntfy.sh/TOPIC"
