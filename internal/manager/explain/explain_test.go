@@ -235,7 +235,7 @@ func TestExplainServiceListsCauses(t *testing.T) {
 			"the rollout to revision 2 waits to be promoted since 00:58:00 UTC", "web.1: waits for its turn to be replaced by one of revision 2"}, "service promote web"},
 		"rolled back by a failure": {web(2, gone), []state.Object{node("n1"), old(1), old(2), failure, task(1, ended(failed, "exit code 1", "panic: no database"))}, []string{
 			"the rollout to revision 2 failed, and the service rolled back to revision 1: 1 of 3 tasks failed: exit code 1",
-			"web.1: of revision 2: exit code 1: panic: no database"}, "service update web"},
+			"web.1: of revision 2: exit code 1: panic: no database"}, "service accept web"},
 		"drained node with nothing else that fits": {web(2), []state.Object{
 			node("n1", drained), node("n2"), task(1), task(1, waits(noRoom, warrenv1.NodeFilter_NODE_FILTER_CPU), func(t *warrenv1.Task) { t.Meta.Id = "next" }), task(2, on("n2")),
 		}, []string{"web.1: stays on node n1, which is drained by anna, until its replacement has a node: " + noRoom}, "--reserve-cpu"},
@@ -262,7 +262,7 @@ func TestExplainServiceListsCauses(t *testing.T) {
 		}), task(1)}, []string{"n1: the published port 80/tcp is apache2's, and leads there and not to the service"}, "publish another port"},
 		"firewall on the node": {web(1), []state.Object{node("n1", func(n *warrenv1.Node) {
 			n.Status.Overlay = &warrenv1.OverlayStatus{Firewall: "ufw blocks DNS queries of tasks: run `ufw allow in on warren0`"}
-		}), node("n2"), task(1)}, []string{"n1: ufw blocks DNS queries of tasks: run `ufw allow in on warren0`"}, ""},
+		}), node("n2"), task(1)}, []string{"n1: ufw blocks DNS queries of tasks: run `ufw allow in on warren0`"}, "load balancer"},
 		"on its way": {web(1), []state.Object{node("n1"), task(1, statetest.In(preparing), says("pulls shop:2: 40 %"))}, []string{"web.1: is preparing: pulls shop:2: 40 %"}, ""},
 		"its last one crashed, and the next is on its way": {web(1), []state.Object{
 			node("n1"), task(1, ended(failed, "exit code 1", "panic")), task(1, statetest.In(preparing), func(t *warrenv1.Task) { t.Meta.Id = "next" }),
@@ -287,7 +287,7 @@ func TestExplainServiceListsCauses(t *testing.T) {
 			t.Status.Error, t.Status.Exit = "exit code 1", &warrenv1.TaskExit{Code: 1, LastOutput: "panic: no database"}
 		})}, []string{
 			"the rollout to revision 2 failed, and the service rolled back to revision 1: 1 of 3 tasks failed: exit code 1",
-			"web.1: of revision 2: exit code 1: panic: no database"}, "service update web"},
+			"web.1: of revision 2: exit code 1: panic: no database"}, "service accept web"},
 		"mount that is not there": {web(1), []state.Object{node("n1"), task(1, ended(rejected, "mount /data: /srv does not exist on this node: create it there, or correct the mount's source", ""))},
 			[]string{"web.1: cannot be started: mount /data: /srv does not exist on this node: create it there, or correct the mount's source"}, "on node n1"},
 		"mount that is not there, in a stack": {web(1, func(s *warrenv1.Service) { s.Spec.Labels = map[string]string{specs.StackLabel: "shop"} }),
