@@ -1,6 +1,7 @@
 package specs
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"runtime"
@@ -29,6 +30,8 @@ type Names struct {
 	Slot         uint32
 	NodeID       string
 	NodeHostname string
+	// NodeArch is the node's processor as Go names it. Empty: the processor of this machine.
+	NodeArch string
 	// ServiceLabels is set only for templates in secrets and configs.
 	ServiceLabels map[string]string
 }
@@ -41,7 +44,7 @@ func (n Names) values() map[string]string {
 	if n.Slot > 0 {
 		place = slot
 	}
-	architecture := runtime.GOARCH
+	architecture := cmp.Or(n.NodeArch, runtime.GOARCH)
 	switch architecture { // Docker reports the names of the kernel
 	case "amd64":
 		architecture = "x86_64"

@@ -246,9 +246,12 @@ func endpointMessages(now state.Snapshot, node string, groups map[string]struct{
 				}
 			}
 		}
+		hostname := netconfig.Hostnames(now)
 		for id, task := range changedTasks(now, added, n) {
 			e := netconfig.TaskEndpoint(task)
-			if e == nil && task.GetNodeId() == node {
+			if e != nil {
+				e.Hostname = hostname(task)
+			} else if task.GetNodeId() == node {
 				e = netconfig.LostTaskEndpoint(task)
 			}
 			if e != nil {

@@ -24,6 +24,7 @@ func ServiceFront(s *warrenv1.Service) *warrenv1.ServiceFront {
 		Shares: policy.Shares(s), HostPorts: s.GetSpec().GetTask().GetHostPorts(),
 		Routes: s.GetSpec().GetRoutes(), RevisionPorts: s.GetRevisionPorts(),
 		Stack: s.GetSpec().GetLabels()[specs.StackLabel], Compared: policy.Compared(s),
+		HostnameTemplate: s.GetSpec().GetTask().GetContainer().GetHostname(),
 	}
 	for _, p := range s.GetEndpoint().GetPorts() {
 		p = withTarget(p, s.GetSpec())
@@ -85,12 +86,14 @@ func ServiceFrontChanged(before, after *warrenv1.Service) bool {
 		!slices.EqualFunc(before.GetSpec().GetTask().GetHostPorts(), after.GetSpec().GetTask().GetHostPorts(), samePort) ||
 		!slices.EqualFunc(before.GetSpec().GetEndpoint().GetPorts(), after.GetSpec().GetEndpoint().GetPorts(), samePort) ||
 		!slices.EqualFunc(before.GetRevisionPorts(), after.GetRevisionPorts(), samePorts) ||
+		before.GetSpec().GetTask().GetContainer().GetHostname() != after.GetSpec().GetTask().GetContainer().GetHostname() ||
 		!sameRoutes(before.GetSpec().GetRoutes(), after.GetSpec().GetRoutes()) ||
 		!proto.Equal(policy.Compared(before), policy.Compared(after)) ||
 		specs.OnOverlay(before.GetSpec().GetTask()) != specs.OnOverlay(after.GetSpec().GetTask())
 }
 
-// TaskEndpoint returns the endpoint of a task on the overlay, or nil if it has none.
+// TaskEndpoint returns the endpoint of a task on the overlay, or nil if it has none. The caller
+// adds the hostname: see Hostnames.
 func TaskEndpoint(t *warrenv1.Task) *warrenv1.TaskEndpoint {
 	if t.GetStatus().GetAddress() == "" || lifecycle.Ended(t.GetStatus().GetState()) {
 		return nil

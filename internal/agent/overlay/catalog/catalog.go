@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"net/netip"
+	"regexp"
 	"slices"
 	"sync"
 
@@ -30,10 +31,14 @@ type Catalog struct {
 	byName map[string]map[*service]struct{} // services by name and alias
 	byAddr map[netip.Addr]string            // task ids
 	byVIP  map[netip.Addr]*service
+	// byHostname finds tasks by the hostnames of their containers: see hostnames.go.
+	byHostname map[string]map[*task]struct{}
 
 	// hostnames are the nodes' hostnames by node id. The DNS name of a global service's task contains
 	// the hostname of the task's node, as in web.node-7.
 	hostnames map[string]string
+	// nodeNames contains these hostnames in the forms that dnsNames returns.
+	nodeNames map[string]struct{}
 
 	ports        []specs.NodePort // the last result of PublishedPorts
 	portsChanged bool
@@ -70,6 +75,8 @@ type service struct {
 	id       string
 	endpoint *warrenv1.ServiceFront // nil until a manager has sent it
 	tasks    map[string]*task
+	// hostnames matches the hostnames that tasks of the service can have. It is nil if the service sets none.
+	hostnames *regexp.Regexp
 	// redeclared is a channel that is closed when the ports of the service change. It is nil if nobody
 	// waits for such a change.
 	redeclared chan struct{}
@@ -119,6 +126,7 @@ func (c *Catalog) Clear() {
 	c.subnet, c.ipv6, c.withdrawn = netip.Prefix{}, netip.Prefix{}, map[string]struct{}{}
 	c.byName, c.byAddr, c.byVIP = map[string]map[*service]struct{}{}, map[netip.Addr]string{}, map[netip.Addr]*service{}
 	c.taken, c.hostnames = map[specs.NodePort]struct{}{}, map[string]string{}
+	c.byHostname, c.nodeNames = map[string]map[*task]struct{}{}, nil
 	c.ports, c.portsChanged, c.reach = nil, true, reach{}
 	c.clearChanges()
 	c.clearUnrecorded()
@@ -128,7 +136,12 @@ func (c *Catalog) Clear() {
 func (c *Catalog) SetHostnames(byID map[string]string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.hostnames = byID
+	c.hostnames, c.nodeNames = byID, make(map[string]struct{}, len(byID))
+	for _, hostname := range byID {
+		for _, name := range dnsNames(hostname) {
+			c.nodeNames[name] = struct{}{}
+		}
+	}
 }
 
 // SetSubnet sets this node's subnet. The node always knows which tasks have an address in this
@@ -245,6 +258,9 @@ func (c *Catalog) setServiceEndpoint(id string, f *warrenv1.ServiceFront) {
 	if c.byVIP[s.vip()] == s {
 		delete(c.byVIP, s.vip())
 	}
+	if s.endpoint.GetHostnameTemplate() != f.GetHostnameTemplate() {
+		s.hostnames = hostnamePattern(f)
+	}
 	s.endpoint = f
 	for _, name := range s.names() {
 		if c.byName[name] == nil {
@@ -312,6 +328,7 @@ func (c *Catalog) setTaskEndpoint(e *warrenv1.TaskEndpoint) {
 	if !proto.Equal(t.endpoint, e) {
 		c.unrecorded.tasks[t.id] = struct{}{}
 	}
+	c.indexHostname(t, e.GetHostname())
 	t.endpoint, t.ended = e, false
 	c.updateAddr(t)
 	c.markChanged(t)
@@ -342,6 +359,7 @@ func (c *Catalog) removeTaskEndpoint(id string) {
 	if t.endpoint != nil {
 		c.unrecorded.tasks[t.id], t.ended = struct{}{}, true
 	}
+	c.indexHostname(t, "")
 	if t.endpoint = nil; t.local == nil {
 		c.remove(t)
 	} else {
@@ -376,6 +394,7 @@ func (c *Catalog) remove(t *task) {
 	if t.endpoint != nil {
 		c.unrecorded.tasks[t.id] = struct{}{}
 	}
+	c.indexHostname(t, "")
 	c.clearAddr(t)
 	delete(c.tasks, t.id)
 	delete(c.changed.tasks, t.id)

@@ -126,7 +126,7 @@ func (c *Catalog) Name(addr, asker netip.Addr) (string, bool) {
 	} else {
 		return "", false
 	}
-	if task := c.tasks[c.byAddr[asker]]; task == nil && !c.isNode(asker) || task != nil && !slices.ContainsFunc(task.networks(), func(n string) bool { return slices.Contains(named.networks(), n) }) {
+	if task := c.tasks[c.byAddr[asker]]; task == nil && !c.isNode(asker) || !named.visibleTo(task) {
 		return "", false
 	}
 	return name, true

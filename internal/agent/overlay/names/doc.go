@@ -13,6 +13,7 @@
 //	                                     a number must be an address (WHATWG URL, 3.5)
 //	_http._tcp.web…, _8080._tcp.web…     SRV records: the port with this name or number. Any of the
 //	                                     names above can follow _tcp
+//	mq-1[.warren.internal]               the task with this hostname, if no service has the name
 //
 // The package stores nothing on disk. It answers only the node itself and addresses of the cluster.
 package names

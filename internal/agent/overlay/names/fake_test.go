@@ -38,6 +38,11 @@ func (d *directory) Services(name string, asker netip.Addr) []Service {
 	return slices.DeleteFunc(slices.Clone(d.services[name]), func(s Service) bool { return d.hidden[asker.String()][s.Name] })
 }
 
+// Host knows a task whose hostname is that of a service, and two others.
+func (d *directory) Host(name string, _ netip.Addr) (Service, bool) {
+	return Service{Tasks: []Task{{1, "mq.1", addr("10.208.9.2")}}}, name == "cache" || name == "mq-1" || name == "mail.example.org"
+}
+
 func (d *directory) Name(addr, _ netip.Addr) (string, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

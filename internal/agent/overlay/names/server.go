@@ -27,6 +27,9 @@ type Directory interface {
 	// sent the query. A task sees only services that share a network with it. The node itself sees all
 	// services.
 	Services(name string, asker netip.Addr) []Service
+	// Host returns the tasks whose containers have a hostname, in lower case, as a service without a VIP.
+	// It reports whether the asker sees such a task.
+	Host(name string, asker netip.Addr) (Service, bool)
 	// Name returns the name that belongs to a task's address or to a VIP. The result may be with or
 	// without the domain.
 	Name(addr, asker netip.Addr) (string, bool)

@@ -61,6 +61,9 @@ func (z *zone) answer(m *dns.Msg, q dns.Question, asker netip.Addr) bool {
 		if f, exists = z.find(strings.TrimSuffix(name, "."), asker, false); !exists {
 			return false
 		}
+		if f.isHostname && q.Qtype != dns.TypeA && q.Qtype != dns.TypeAAAA {
+			return false // a mail server with the hostname example.com needs the MX and TXT records of the domain
+		}
 		owner = q.Name // the name is not below warren.internal
 	}
 
@@ -83,6 +86,8 @@ type found struct {
 	hosts []host
 	ports []hostPort // set if the query is for a port
 	name  string     // set if the query is for a reverse name
+	// isHostname is true if the name is the hostname of a task's container.
+	isHostname bool
 }
 
 type hostPort struct {
@@ -114,14 +119,14 @@ func (z *zone) find(name string, asker netip.Addr, qualified bool) (found, bool)
 	switch {
 	case !isPort || name[0] != '_':
 		targets := z.targets(name, asker, qualified)
-		if len(targets) == 0 && qualified {
-			return z.inner(name)
+		if len(targets) == 0 {
+			return z.other(name, asker, qualified)
 		}
 		var f found
 		for _, t := range targets {
 			f.hosts = append(f.hosts, t.hosts...)
 		}
-		return f, len(targets) > 0
+		return f, true
 	case called == "_tcp" || called == "_udp": // a parent of the names of ports
 		return found{}, len(z.targets(rest, asker, qualified)) > 0
 	}
@@ -142,17 +147,17 @@ func (z *zone) find(name string, asker netip.Addr, qualified bool) (found, bool)
 	return f, exists
 }
 
-// inner looks up names under the domain that do not belong to a service.
-func (z *zone) inner(name string) (found, bool) {
-	switch {
-	case name == nameServer:
+// other looks up names that do not belong to a service.
+func (z *zone) other(name string, asker netip.Addr, qualified bool) (found, bool) {
+	if name == nameServer && qualified {
 		return found{hosts: []host{{name: nameServer, addr: z.server}}}, true
-	case strings.HasSuffix(nameServer, "."+name), isNumber(name):
-		// This name has no records itself, but the names of the name server or of tasks end with
-		// it. The answer "no such name" would mean that those names do not exist either (RFC 8020).
-		return found{}, true
 	}
-	return found{}, false
+	if tasks, exists := z.directory.Host(name, asker); exists {
+		return found{hosts: tasks.tasks(""), isHostname: true}, true
+	}
+	// These names have no records themselves, but the names of the name server or of tasks end with
+	// them. The answer "no such name" would mean that those names do not exist either (RFC 8020).
+	return found{}, qualified && (strings.HasSuffix(nameServer, "."+name) || isNumber(name))
 }
 
 // target is a service to which a name refers, with the hosts that the name stands for.

@@ -37,6 +37,11 @@ func TestDNSRecordsOfClusterNames(t *testing.T) {
 		{"logs.node-7.example" + domain, dns.TypeA, []string{"A 10.208.7.9"}},
 		{"node-7.example.logs" + domain, dns.TypeA, []string{"A 10.208.7.9"}},
 
+		{"MQ-1", dns.TypeA, []string{"A 10.208.9.2"}},
+		{"mq-1" + domain, dns.TypeA, []string{"A 10.208.9.2"}},
+		{"mq-1", dns.TypeAAAA, nil},
+		{"mail.example.org", dns.TypeA, []string{"A 10.208.9.2"}},
+
 		{"Shop_Cache", dns.TypeA, []string{"A 10.224.0.6"}},
 		{"shop_cache" + domain, dns.TypeA, []string{"A 10.224.0.6"}},
 		{"tasks.shop_cache", dns.TypeA, []string{"A 10.208.1.6"}},
@@ -359,5 +364,14 @@ func TestDNSClientOutsideClusterRefused(t *testing.T) {
 	}
 	if m := s.answer(t.Context(), query("web", dns.TypeA), netip.Addr{}); m.Rcode != dns.RcodeRefused {
 		t.Errorf("answer to nobody:\n%s", m)
+	}
+}
+
+func TestHostnameHidesOnlyAddressRecordsOfPublicName(t *testing.T) {
+	z := zone{directory: cluster()}
+	for kind, want := range map[uint16]bool{dns.TypeA: true, dns.TypeAAAA: true, dns.TypeMX: false, dns.TypeTXT: false} {
+		if got := z.answer(new(dns.Msg), dns.Question{Name: "mail.example.org.", Qtype: kind}, addr("10.208.1.2")); got != want {
+			t.Errorf("%s: answered by the cluster: got %t, want %t", dns.TypeToString[kind], got, want)
+		}
 	}
 }

@@ -26,8 +26,9 @@ var both = []port.Port{{Protocol: port.TCP, Number: port.Names}, {Protocol: port
 // empty is a names.Directory without services.
 type empty struct{}
 
-func (empty) Services(string, netip.Addr) []names.Service { return nil }
-func (empty) Name(_, _ netip.Addr) (string, bool)         { return "", false }
+func (empty) Services(string, netip.Addr) []names.Service   { return nil }
+func (empty) Host(string, netip.Addr) (names.Service, bool) { return names.Service{}, false }
+func (empty) Name(_, _ netip.Addr) (string, bool)           { return "", false }
 
 // fdStore keeps the agent's DNS sockets open while the agent is not running, as systemd does.
 type fdStore map[string]int
