@@ -39,6 +39,8 @@
 //	hello dns NAME [TYPE]  print the records of a name, in order: A, AAAA, SRV, or PTR of an address
 //	hello udp-get HOST:PORT [N]
 //	                       send N packets, each from a port of its own, and print the answers
+//	hello udp-sizes HOST:PORT BYTES...
+//	                       send one packet of each size, and expect an answer of the same size
 //	hello udp-talk HOST:PORT D
 //	                       send packets from one port for the duration D, every 10 ms; print who
 //	                       answered and the longest time without an answer
@@ -153,6 +155,7 @@ var commands = map[string]func(ctx context.Context, w io.Writer, args []string) 
 	"get-each":    getEach,
 	"dns":         lookUp,
 	"udp-get":     getPackets,
+	"udp-sizes":   sendSizes,
 	"udp-talk":    talk,
 	"send":        send,
 	"load":        load,

@@ -14,7 +14,7 @@ import (
 
 const maxPacket = 64 << 10
 
-// echoPackets answers every UDP packet.
+// echoPackets answers every UDP packet. An answer is at least as large as the packet.
 func echoPackets(ctx context.Context, _ io.Writer, args []string) error {
 	if err := required(args, "the port"); err != nil {
 		return err
@@ -36,12 +36,13 @@ func echoOn(ctx context.Context, socket net.PacketConn, me answerer) error {
 	defer context.AfterFunc(ctx, func() { socket.Close() })()
 	packet := make([]byte, maxPacket)
 	for {
-		_, client, err := socket.ReadFrom(packet)
+		n, client, err := socket.ReadFrom(packet)
 		if ctx.Err() != nil {
 			return nil
 		}
 		if err == nil {
-			_, err = socket.WriteTo([]byte(me.to(client.String())), client)
+			answer := []byte(me.to(client.String()))
+			_, err = socket.WriteTo(append(answer, make([]byte, max(0, n-len(answer)))...), client)
 		}
 		if err != nil {
 			log.Print(err) // the error concerns one client; the server continues
@@ -86,6 +87,36 @@ func getPacket(ctx context.Context, w io.Writer, address string) error {
 	}
 	_, err = w.Write(packet[:n])
 	return err
+}
+
+// sendSizes sends one UDP packet of each size, and fails if the answer is missing or has another size.
+func sendSizes(ctx context.Context, w io.Writer, args []string) error {
+	if err := required(args, "the address", "the sizes"); err != nil {
+		return err
+	}
+	socket, err := new(net.Dialer).DialContext(ctx, "udp", args[0])
+	if err != nil {
+		return err
+	}
+	defer socket.Close()
+	for _, arg := range args[1:] {
+		size, err := strconv.ParseUint(arg, 10, 16)
+		if err != nil {
+			return err
+		}
+		packet := make([]byte, maxPacket)
+		_, sendErr := socket.Write(packet[:size])
+		deadlineErr := socket.SetDeadline(time.Now().Add(answerAtMost))
+		n, readErr := socket.Read(packet)
+		if err := errors.Join(sendErr, deadlineErr, readErr); err != nil {
+			return fmt.Errorf("send %d bytes: %w", size, err)
+		}
+		if n != int(size) {
+			return fmt.Errorf("send %d bytes: the answer has %d bytes", size, n)
+		}
+	}
+	fmt.Fprintln(w, "all answered")
+	return nil
 }
 
 // talk sends UDP packets from one port for some time. Then it prints how many answers each server

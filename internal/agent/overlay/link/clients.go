@@ -22,8 +22,8 @@ import (
 // that receives the client's packets, the entrance, puts them into VXLAN frames, and the answers come
 // back in the same way. The task sees the client's address.
 //
-// For each of the other nodes there is a routing table, which sends all packets to this node in
-// frames. Marks select the table: the packet rules calculate the mark from the destination of a
+// For each of the other nodes there are two routing tables, for UDP and for other protocols, which send
+// all packets to this node in frames. Marks select the table: the packet rules calculate the mark from the destination of a
 // client's packet, and for an answer from the hardware address of the frame with the client's packet.
 // See traffic.ClientMark. Packets from other nodes have marks too, because a reverse path filter looks
 // up the route to their source.
@@ -43,8 +43,10 @@ const (
 	groupsRule  = 7410
 	endRule     = groupsRule + 2*clientGroups
 	// clientGroups is the number of groups, by the last bits of a subnet's number. With 500 nodes, the
-	// kernel compares a mark at most 48 times.
+	// kernel compares a mark at most 64 times.
 	clientGroups = 32
+
+	maxRouteMTU = 65535 - 15 // ip_metrics_convert in net/ipv4/metrics.c
 
 	ruleNop = 3 // FR_ACT_NOP in linux/fib_rules.h
 )
@@ -272,17 +274,25 @@ func (w *Links) reconcileClientRoutes(n Node, f family, c clientChange, frames, 
 		{int(traffic.ClientAnswer), frames, f.prefix(n.NodeRange), 0}: {},
 	}
 	for subnet := range c.nodes {
-		table, gateway := int(n.clientMark(subnet.Addr())), subnet.Addr().Next()
-		if f == ipv4Only {
-			// The frames have the mark of the packets in them, so the kernel looks up their route here too.
-			wanted[clientRoute{table, device, hostPrefix(gateway), 0}] = netip.Addr{}
+		mark, gateway := n.clientMark(subnet.Addr()), subnet.Addr().Next()
+		addTable := func(mark uint32, packetMTU, frameMTU int) {
+			if f == ipv4Only {
+				// The frames have the mark of the packets in them, so the kernel looks up their route here too.
+				wanted[clientRoute{int(mark), device, hostPrefix(gateway), frameMTU}] = netip.Addr{}
+			}
+			wanted[clientRoute{int(mark), bridge, f.prefix(n.Subnet), 0}] = netip.Addr{}
+			wanted[clientRoute{int(mark), frames, netip.Prefix{}, packetMTU}] = gateway
 		}
-		wanted[clientRoute{table, bridge, f.prefix(n.Subnet), 0}] = netip.Addr{}
-		mtu := 0
 		if path := w.paths[subnet]; path > 0 && path < n.MTU {
-			mtu = path - frameBytes
+			addTable(mark, path-frameBytes, path)
+		} else {
+			addTable(mark, 0, 0)
 		}
-		wanted[clientRoute{table, frames, netip.Prefix{}, mtu}] = gateway
+		// UDP packets may be as large as for a task of this node, and their frames are fragmented. The
+		// frame's first route must accept it whole, or VXLAN lowers the MTU for the next IPv6 packets
+		// (skb_tunnel_check_pmtu in net/ipv4/ip_tunnel_core.c). The packet rules then move the frame to the
+		// route above, which has the real MTU.
+		addTable(mark|traffic.ClientDatagram, n.linkMTU(), min(n.linkMTU()+frameBytes, maxRouteMTU))
 	}
 	there, err := w.clientRoutes(f.number, c)
 	if err != nil {
@@ -362,10 +372,12 @@ func clientRules(n Node, f family, nodes clientNodes) map[clientRule]bool {
 			if addr.Addr().Is4() != (f == ipv4Only) {
 				continue
 			}
-			rules[clientRule{priority: first, table: unix.RT_TABLE_MAIN, mark: mark, mask: ^uint32(0), from: addr}] = true
+			rules[clientRule{priority: first, table: unix.RT_TABLE_MAIN, mark: mark, mask: ^traffic.ClientDatagram, from: addr}] = true
 		}
 		rules[clientRule{priority: clientsRule + 1, next: first, mark: traffic.ClientMark | group, mask: traffic.ClientMarkMask | groupBits}] = true
-		rules[clientRule{priority: first + 1, table: int(mark), mark: mark, mask: ^uint32(0)}] = true
+		for _, mark := range []uint32{mark, mark | traffic.ClientDatagram} {
+			rules[clientRule{priority: first + 1, table: int(mark), mark: mark, mask: ^uint32(0)}] = true
+		}
 	}
 	return rules
 }

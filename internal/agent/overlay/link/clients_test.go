@@ -49,7 +49,7 @@ func testPacketsOfClients(t *testing.T, ipv6 bool) {
 	if got := must(h.links.Conflicts(h.node.NodeRange, h.node.VIPRange)); len(got) > 0 {
 		t.Errorf("conflicts with Warren's own link: %v", got)
 	}
-	if rules := strings.Count(h.sh("ip rule"), "fwmark"); rules > 2*100+clientGroups+2 {
+	if rules := strings.Count(h.sh("ip rule"), "fwmark"); rules > 3*100+clientGroups+2 {
 		t.Errorf("got %d rules for 100 nodes", rules)
 	}
 	for mark, want := range map[string]string{

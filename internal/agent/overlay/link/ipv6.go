@@ -120,7 +120,7 @@ func (w *Links) configureTaskIPv6(n Node, ipv4 netip.Addr, ns netns.NsHandle, th
 	if err := reconcileAddrs(there, eth, netlink.FAMILY_V6, n.taskAddrs(ipv4)[1:]); err != nil {
 		return err
 	}
-	return addGateway(there, eth.Attrs().Index, family{netlink.FAMILY_V6, n.IPv6}, n.Addr)
+	return addGateway(there, eth.Attrs().Index, family{netlink.FAMILY_V6, n.IPv6}, n)
 }
 
 // readdress gives a running task the addresses of the current configuration.
@@ -141,21 +141,27 @@ func (w *Links) readdress(n Node, task string, ipv4 netip.Addr) error {
 // addGateway adds the default route of a task, through its node. The neighbour entry is permanent, so
 // the task does not have to ask for the node's hardware address, and no other task can answer with a
 // wrong one.
-func addGateway(there *netlink.Handle, index int, f family, node netip.Addr) error {
-	gateway := f.addr(node)
+func addGateway(there *netlink.Handle, index int, f family, n Node) error {
+	gateway := f.addr(n.Addr)
 	neighbour := &netlink.Neigh{LinkIndex: index, State: netlink.NUD_PERMANENT, IP: gateway.AsSlice(), HardwareAddr: bridgeMAC}
 	if err := there.NeighSet(neighbour); err != nil {
 		return fmt.Errorf("add the neighbour entry of the gateway %s: %w", gateway, err)
 	}
-	for _, r := range []netlink.Route{
-		{LinkIndex: index, Dst: ipNet(hostPrefix(gateway)), Scope: netlink.SCOPE_LINK},
-		{LinkIndex: index, Dst: ipNet(f.unspecified()), Gw: gateway.AsSlice()},
-	} {
+	for _, r := range gatewayRoutes(index, f, n) {
 		if err := there.RouteReplace(&r); err != nil {
 			return fmt.Errorf("add a route to %s: %w", r.Dst, err)
 		}
 	}
 	return nil
+}
+
+// gatewayRoutes returns the routes of a task, for the link with this index.
+func gatewayRoutes(index int, f family, n Node) []netlink.Route {
+	gateway := f.addr(n.Addr)
+	return []netlink.Route{
+		{LinkIndex: index, Dst: ipNet(hostPrefix(gateway)), Scope: netlink.SCOPE_LINK, MTU: n.MTU},
+		{LinkIndex: index, Dst: ipNet(f.unspecified()), Gw: gateway.AsSlice(), MTU: n.MTU},
+	}
 }
 
 // reconcileAddrs makes the wanted addresses the only ones of a link, in one family.

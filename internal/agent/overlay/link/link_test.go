@@ -287,14 +287,14 @@ func TestAttachConfiguresTaskNetwork(t *testing.T) {
 		t.Errorf("got addresses, want 10.208.3.7/32 only:\n%s", addrs)
 	}
 	links := h.shIn(k.ns, "ip -o link show up")
-	if !strings.Contains(links, "mtu 1420") || !strings.Contains(links, "02:57:0a:d0:03:07") || !strings.Contains(links, "LOOPBACK") {
-		t.Errorf("got links, want lo and eth0 with MTU 1420:\n%s", links)
+	if !strings.Contains(links, "mtu 1500") || !strings.Contains(links, "02:57:0a:d0:03:07") || !strings.Contains(links, "LOOPBACK") {
+		t.Errorf("got links, want lo and eth0 with MTU 1500:\n%s", links)
 	}
 	if got := h.shIn(k.ns, "ip neigh"); !strings.Contains(got, "10.208.3.1 dev eth0 lladdr "+bridgeMAC.String()+" PERMANENT") {
 		t.Errorf("got neighbours, want the gateway:\n%s", got)
 	}
 	outside := h.sh("ip -d link show wvabcdefghijklm")
-	for _, want := range []string{"alias abcdefghijklmnop", "mtu 1420", "master warren0", "learning off"} {
+	for _, want := range []string{"alias abcdefghijklmnop", "mtu 1500", "master warren0", "learning off"} {
 		if !strings.Contains(outside, want) {
 			t.Errorf("the machine's end lacks %q:\n%s", want, outside)
 		}

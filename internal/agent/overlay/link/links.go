@@ -67,7 +67,7 @@ type Node struct {
 	IPv6 netip.Prefix
 	// PublicIPv6 is the range from which tasks get public IPv6 addresses, or the zero Prefix.
 	PublicIPv6 netip.Prefix
-	MTU        int
+	MTU        int // of WireGuard, and of the routes in tasks
 }
 
 // Links manages the links, network namespaces, addresses and routes of one node. It is safe for

@@ -14,6 +14,7 @@ import (
 func TestMTUChangeAppliesToRunningTasks(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, 3)
+	h.node.IPv6 = ipv6Range
 	h.up()
 	one, two := h.attach("one", 2), h.attach("two", 3)
 	var listener net.Listener
@@ -36,9 +37,12 @@ func TestMTUChangeAppliesToRunningTasks(t *testing.T) {
 		h.node.MTU = mtu
 		h.up()
 		for ns, link := range map[*task]string{one: "eth0", two: "eth0", h.asTask(): "wvone"} {
-			if got := h.shIn(ns.ns, "ip -o link show "+link); !strings.Contains(got, " mtu "+strconv.Itoa(mtu)+" ") {
-				t.Errorf("got %s, want MTU %d", got, mtu)
+			if got := h.shIn(ns.ns, "ip -o link show "+link); !strings.Contains(got, " mtu "+strconv.Itoa(max(mtu, 1500))+" ") {
+				t.Errorf("got %s, want MTU %d", got, max(mtu, 1500))
 			}
+		}
+		if got := h.shIn(one.ns, "ip route\nip -6 route"); strings.Count(got, " mtu "+strconv.Itoa(mtu)+" ") != 4 {
+			t.Errorf("got routes, want four with MTU %d:\n%s", mtu, got)
 		}
 		sent := make(chan error, 1)
 		go func() {
@@ -50,6 +54,20 @@ func TestMTUChangeAppliesToRunningTasks(t *testing.T) {
 			t.Fatalf("read with MTU %d: %v", mtu, err)
 		}
 		h.must(<-sent)
+	}
+}
+
+// A VPN client in a task replaces the default route. A restarted agent must not restore it.
+func TestMTUChangeKeepsRoutesOfTask(t *testing.T) {
+	t.Parallel()
+	h := newHost(t, 3)
+	h.up()
+	one := h.attach("one", 2)
+	h.shIn(one.ns, "ip route replace default dev lo")
+	h.links, h.node.MTU = h.open(), 1300
+	h.up()
+	if got := h.shIn(one.ns, "ip route"); !strings.Contains(got, "default dev lo") || !strings.Contains(got, "mtu 1300") {
+		t.Errorf("got routes:\n%s", got)
 	}
 }
 

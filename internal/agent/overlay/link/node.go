@@ -123,9 +123,9 @@ func (w *Links) ensureBridge(n Node) (netlink.Link, error) {
 	}
 	// The MTU is set here even if the bridge is new. A bridge does not keep an MTU that was set when
 	// the bridge was created.
-	if bridge.MTU != n.MTU {
-		if err := w.kernel.LinkSetMTU(bridge, n.MTU); err != nil {
-			return nil, fmt.Errorf("set the bridge's MTU to %d: %w", n.MTU, err)
+	if mtu := n.linkMTU(); bridge.MTU != mtu {
+		if err := w.kernel.LinkSetMTU(bridge, mtu); err != nil {
+			return nil, fmt.Errorf("set the bridge's MTU to %d: %w", mtu, err)
 		}
 	}
 	if bridge.MulticastSnooping == nil || *bridge.MulticastSnooping {

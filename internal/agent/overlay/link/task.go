@@ -235,9 +235,9 @@ func (w *Links) ensureVeth(n Node, task string, addr netip.Addr, ns netns.NsHand
 		}
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.HardwareAddr = vethName(task), n.MTU, outsideMAC(addr)
+	attrs.Name, attrs.MTU, attrs.HardwareAddr = vethName(task), n.linkMTU(), outsideMAC(addr)
 	made := &netlink.Veth{
-		LinkAttrs: attrs, PeerName: inside, PeerMTU: uint32(n.MTU), PeerTxQLen: -1,
+		LinkAttrs: attrs, PeerName: inside, PeerMTU: uint32(attrs.MTU), PeerTxQLen: -1,
 		PeerHardwareAddr: insideMAC(addr), PeerNamespace: netlink.NsFd(ns),
 	}
 	if err := w.kernel.LinkAdd(made); err != nil {
@@ -295,9 +295,9 @@ func (w *Links) configureTask(n Node, addr netip.Addr, ns netns.NsHandle, there 
 	if err != nil {
 		return fmt.Errorf("find the link %s: %w", inside, err)
 	}
-	if eth.Attrs().MTU != n.MTU {
-		if err := there.LinkSetMTU(eth, n.MTU); err != nil {
-			return fmt.Errorf("set the MTU of %s to %d: %w", inside, n.MTU, err)
+	if mtu := n.linkMTU(); eth.Attrs().MTU != mtu {
+		if err := there.LinkSetMTU(eth, mtu); err != nil {
+			return fmt.Errorf("set the MTU of %s to %d: %w", inside, mtu, err)
 		}
 	}
 	if err := there.AddrReplace(eth, &netlink.Addr{IPNet: ipNet(hostPrefix(addr))}); err != nil {
@@ -306,7 +306,7 @@ func (w *Links) configureTask(n Node, addr netip.Addr, ns netns.NsHandle, there 
 	if err := there.LinkSetUp(eth); err != nil {
 		return fmt.Errorf("bring %s up: %w", inside, err)
 	}
-	if err := addGateway(there, eth.Attrs().Index, ipv4Only, n.Addr); err != nil {
+	if err := addGateway(there, eth.Attrs().Index, ipv4Only, n); err != nil {
 		return err
 	}
 	if err := w.configureTaskIPv6(n, addr, ns, there, eth); err != nil {
@@ -382,7 +382,7 @@ func (w *Links) repairTasks(bridge netlink.Link, n Node) error {
 		return err
 	}
 	for _, host := range veths {
-		if err := w.setTaskMTU(host, n.MTU); err != nil && !notFound(err) {
+		if err := w.setTaskMTU(host, n); err != nil && !notFound(err) {
 			// The error is not serious: the task keeps its old MTU, and ICMP messages inform it
 			// about packets that are too large, as on any route.
 			w.Logger.Warn("could not change the MTU of a task's link", "task", host.Alias, "mtu", n.MTU, "error", err)
@@ -440,11 +440,11 @@ func (w *Links) repairTasks(bridge netlink.Link, n Node) error {
 	return nil
 }
 
-// setTaskMTU sets the MTU of both ends of a task's veth pair. Open connections continue, because
-// TCP reads the link's MTU for each packet. The machine's end is changed last. So if setTaskMTU is
-// interrupted, the next call still finds the old MTU there and repeats the change.
-func (w *Links) setTaskMTU(host *netlink.LinkAttrs, mtu int) error {
-	if host.MTU == mtu || host.Alias == "" {
+// setTaskMTU sets the MTU of both ends of a task's veth pair, and of the task's routes through its node.
+// Open connections continue, because TCP reads the route's MTU for each packet. It does not add routes,
+// because the task may have replaced them, as VPN clients do.
+func (w *Links) setTaskMTU(host *netlink.LinkAttrs, n Node) error {
+	if host.Alias == "" || host.MTU == n.linkMTU() && w.node != nil && w.node.MTU == n.MTU {
 		return nil
 	}
 	ns, there, err := w.openNamespace(host.Alias)
@@ -457,10 +457,27 @@ func (w *Links) setTaskMTU(host *netlink.LinkAttrs, mtu int) error {
 	if err != nil {
 		return err
 	}
-	if err := there.LinkSetMTU(peer, mtu); err != nil {
+	if err := there.LinkSetMTU(peer, n.linkMTU()); err != nil {
 		return fmt.Errorf("set the MTU of the link %s: %w", inside, err)
 	}
-	return w.kernel.LinkSetMTU(&netlink.Veth{LinkAttrs: *host}, mtu)
+	for _, f := range n.families() {
+		routes, err := retryDump(func() ([]netlink.Route, error) { return there.RouteList(peer, f.number) })
+		if err != nil {
+			return fmt.Errorf("list the task's routes: %w", err)
+		}
+		for _, wanted := range gatewayRoutes(peer.Attrs().Index, f, n) {
+			outdated := slices.ContainsFunc(routes, func(r netlink.Route) bool {
+				return prefix(r.Dst) == prefix(wanted.Dst) && r.Gw.Equal(wanted.Gw) && r.Priority == f.metric(0) && r.MTU != n.MTU
+			})
+			if !outdated {
+				continue
+			}
+			if err := there.RouteReplace(&wanted); err != nil {
+				return fmt.Errorf("set the MTU of the task's route to %s: %w", wanted.Dst, err)
+			}
+		}
+	}
+	return w.kernel.LinkSetMTU(&netlink.Veth{LinkAttrs: *host}, n.linkMTU())
 }
 
 // openNamespace opens the network namespace of an attached task, and a netlink socket in it. The caller

@@ -18,7 +18,7 @@ const (
 	overheadIPv6 = 16 + 16 + 8 + 40
 )
 
-// OverlayMTU returns the MTU for the links of tasks. With this MTU, encrypted packets fit into the
+// OverlayMTU returns the MTU for the routes of tasks. With this MTU, encrypted packets fit into the
 // MTU of the uplink. ipv6 is true if a peer is reached over IPv6. The result is at least 1280, the
 // minimum of IPv6, because much software relies on this minimum. If the uplink's MTU is too small
 // for such packets, the result `fits` is false, and encrypted packets are fragmented.
@@ -29,6 +29,14 @@ func OverlayMTU(uplink int, ipv6 bool) (mtu int, fits bool) {
 	}
 	mtu = min(uplink, maxMTU) - overhead
 	return max(mtu, minMTU), mtu >= minMTU
+}
+
+// linkMTU returns the MTU of the bridge and of the links of tasks. Tasks send packets of at most n.MTU
+// bytes, because their routes have this MTU. But they must receive every packet that a client on the
+// internet can send: IPv6 forbids the node to fragment it, and an ICMP error may not reach the client.
+func (n *Node) linkMTU() int {
+	const ethernet = 1500
+	return max(n.MTU, ethernet)
 }
 
 // Uplink returns the name of the link through which the machine reaches an address, and the MTU of

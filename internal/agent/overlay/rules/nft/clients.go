@@ -52,9 +52,24 @@ func (s *schema) addClients(n traffic.Node) {
 			join(not(linkIs(expr.MetaKeyIIFNAME, n.Bridge)), clientKept(),
 				within(daddr, n.NodeRange), outside(daddr, n.Subnet), ip.loadIPv4Part(daddr), markOf, markPacket),
 		}}, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest + 1},
+		baseChain{regularChain{"datagrams", []rule{
+			join(equals(protocol, byte(traffic.UDP)), packetMark(traffic.ClientMarkMask, traffic.ClientMark), setDatagramBit(traffic.ClientDatagram)),
+		}}, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest + 2},
 	)
 	if ip == ipv4 {
 		s.addFrames(n)
+	}
+}
+
+// setDatagramBit sets the bit traffic.ClientDatagram of the packet's mark to the given value.
+func setDatagramBit(value uint32) rule {
+	return rule{
+		&expr.Meta{Key: expr.MetaKeyMARK, Register: reg1},
+		&expr.Bitwise{
+			SourceRegister: reg1, DestRegister: reg1, Len: 4,
+			Mask: binaryutil.NativeEndian.PutUint32(^traffic.ClientDatagram), Xor: binaryutil.NativeEndian.PutUint32(value),
+		},
+		&expr.Meta{Key: expr.MetaKeyMARK, Register: reg1, SourceRegister: true},
 	}
 }
 
@@ -68,9 +83,12 @@ func (s *schema) addFrames(n traffic.Node) {
 	}})
 	// Only other nodes may send frames, because a frame can contain any source address.
 	s.prepend("raw", join(equals(protocol, byte(traffic.UDP)), equals(dport, clientPort()...), toLocalAddr(), gotoChain("frames")))
+	// A frame has the mark of the packet in it. After a change of the mark, a chain of the type "route" looks
+	// up the route again: see reconcileClientRoutes in package link.
 	s.base = append(s.base, baseChain{regularChain{"send-frames", []rule{
-		join(linkIs(expr.MetaKeyOIFNAME, n.Device), equals(protocol, byte(traffic.UDP)), equals(dport, clientPort()...), &expr.Notrack{}),
-	}}, nftables.ChainTypeFilter, nftables.ChainHookOutput, *nftables.ChainPriorityRaw})
+		join(linkIs(expr.MetaKeyOIFNAME, n.Device), equals(protocol, byte(traffic.UDP)), equals(dport, clientPort()...),
+			&expr.Notrack{}, setDatagramBit(0)),
+	}}, nftables.ChainTypeRoute, nftables.ChainHookOutput, *nftables.ChainPriorityRaw})
 }
 
 // framesTable contains the only rule for frames over IPv6. It is also needed if the overlay has no IPv6.

@@ -11,7 +11,7 @@ import (
 // route.
 //
 // A mark consists of ClientMark and the number of the other node's subnet, which stays where it is in
-// an address. The other bits are 0. So these marks differ from those of Kubernetes and Tailscale,
+// an address. The other bits are 0, except for ClientDatagram. So these marks differ from those of Kubernetes and Tailscale,
 // unless the cluster has more than 64 nodes and Kubernetes runs on the same machine.
 const (
 	// ClientMark is the value of the bits in ClientMarkMask.
@@ -20,6 +20,9 @@ const (
 	// ClientAnswer is the mark of answers that arrive from another node, unless the operator has marked
 	// them.
 	ClientAnswer uint32 = 0x7fff_ffff
+	// ClientDatagram is added to the mark of UDP packets. It selects routes with a larger MTU, because
+	// the senders of UDP packets, unlike those of TCP, are not told in advance which size fits into a frame.
+	ClientDatagram uint32 = 1
 
 	// ClientPort is the UDP port on which nodes exchange the packets, inside WireGuard.
 	ClientPort = 7423
