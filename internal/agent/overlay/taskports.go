@@ -27,6 +27,9 @@ const (
 	// replaceTime. The reason is that such a program may open ports only on demand, for example for
 	// a phone call.
 	replaceTime = time.Minute
+	// udpTime is how long a program that listens on a TCP port has to open a UDP port, if its service
+	// declares only UDP ports. Then the task serves without them.
+	udpTime = 10 * time.Second
 )
 
 func samePorts(p, other workload.Ports) bool {
@@ -74,7 +77,14 @@ func (v *Overlay) WatchPorts(ctx context.Context, task string, known workload.Po
 			ports, all = v.catalog.ReplacedPorts(task)
 			replaced = listeningPorts(ports)
 		}
+		judge.onlyTCP = false
+		if !judge.serves && !judge.opened && len(closed) == len(declared) && onlyUDP(declared) && !v.catalog.OthersListen(task) {
+			if judge.onlyTCP, err = watch.ListensOnTCP(); err != nil {
+				return err
+			}
+		}
 		now := judge.judge(len(declared), closed, replaced, all, time.Now())
+		watch.Serves = now.Serves
 		now.AcceptsIPv6 = acceptsIPv6 // also matters for a starting task: see TaskEndpoint.starting
 		if v.catalog.SetOpenPorts(task, catalog.PortsOf(now.Closed), now.AcceptsIPv6) {
 			v.wakeRun()
@@ -99,6 +109,9 @@ type portJudge struct {
 	// ports, or none, when the task began to serve. Such a task must continue to serve: it also
 	// receives connections from other services, which need no declared port.
 	opened bool
+	// onlyTCP is true if the service declares only UDP ports, none of its tasks listens on them, and this
+	// task listens on a TCP port. Stack files publish UDP ports for features that may be turned off.
+	onlyTCP bool
 	// waits is the time of the first check at which the task did not serve. partly is the time of
 	// the first check at which it listened on some, but not all, of its ports.
 	waits, partly time.Time
@@ -131,7 +144,7 @@ func (j *portJudge) judge(declared int, closed, replaced []listening.Port, all b
 		j.serves = true
 	case len(closed) == declared && j.serves && !j.opened:
 	case len(closed) == declared:
-		j.serves, j.partly = false, time.Time{}
+		j.serves, j.partly = j.onlyTCP && first(&j.waits) >= udpTime, time.Time{}
 	case !j.serves:
 		if j.partly.IsZero() {
 			j.replaced = replaced
@@ -162,6 +175,10 @@ func (j *portJudge) judge(declared int, closed, replaced []listening.Port, all b
 // returns an error if ctx ends first.
 func (v *Overlay) WaitAccepted(ctx context.Context, task string) error {
 	return listening.WaitAccepted(ctx, filepath.Join(v.NamespaceDir, task))
+}
+
+func onlyUDP(ports []catalog.Port) bool {
+	return len(ports) > 0 && !slices.ContainsFunc(ports, func(p catalog.Port) bool { return p.Protocol != warrenv1.Protocol_PROTOCOL_UDP })
 }
 
 // common returns the ports in a that are also in b.

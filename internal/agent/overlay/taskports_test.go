@@ -91,3 +91,15 @@ func TestPublishedPortWithoutListenerKeepsTaskServing(t *testing.T) {
 		t.Errorf("after the program has closed its port: %+v", got)
 	}
 }
+
+func TestTaskWithOnlyUDPPortsServesIfItListensOnTCP(t *testing.T) {
+	closed := []listening.Port{{Protocol: listening.UDP, Number: 514}}
+	for _, onlyTCP := range []bool{false, true} {
+		start, j := time.Now(), portJudge{onlyTCP: onlyTCP}
+		for _, after := range []time.Duration{0, udpTime - time.Second, udpTime, time.Hour} {
+			if got := j.judge(1, closed, nil, false, start.Add(after)); got.Serves != (onlyTCP && after >= udpTime) {
+				t.Errorf("listens on TCP: %t: after %v: got %+v", onlyTCP, after, got)
+			}
+		}
+	}
+}

@@ -57,8 +57,8 @@ func AddedPorts(before, after *warrenv1.ServiceSpec) []string {
 
 // closedPorts returns the ports that the command has added and on which no task listens. The result
 // `required` contains the ports that must be open. The others are in the result `optional`: ports in
-// ranges of three or more, which programs open on demand, as for passive FTP or RTP, and UDP ports
-// beside an open TCP port, as for HTTP/3, which many servers support only if it is enabled.
+// ranges of three or more, which programs open on demand, as for passive FTP or RTP, and UDP ports,
+// which many programs open only if a feature is enabled, such as HTTP/3.
 func (t *Tracker) closedPorts() (required, optional []string) {
 	p := t.latest.GetProgress()
 	if !p.GetConverged() {
@@ -70,19 +70,13 @@ func (t *Tracker) closedPorts() (required, optional []string) {
 			continue
 		}
 		i := slices.IndexFunc(all, func(p port) bool { return p.String() == name })
-		if i >= 0 && (inRange(all[i], all) || besideTCP(all[i], all, closed)) {
+		if i >= 0 && (inRange(all[i], all) || all[i].protocol == "udp") {
 			optional = append(optional, name)
 		} else {
 			required = append(required, name)
 		}
 	}
 	return required, optional
-}
-
-// besideTCP reports whether p is a UDP port, and the TCP port with its number is published and open.
-func besideTCP(p port, all []port, closed []string) bool {
-	twin := port{"tcp", p.number}
-	return p.protocol == "udp" && slices.Contains(all, twin) && !slices.Contains(closed, twin.String())
 }
 
 // inRange reports whether p is one of at least three consecutive ports.

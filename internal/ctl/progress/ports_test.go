@@ -19,7 +19,7 @@ func toldClosed(ran time.Duration, closed ...string) *warrenv1.WatchServiceRespo
 	for _, target := range []uint32{80, 9999, 30000, 30001, 30002} {
 		m.Service.Spec.Endpoint.Ports = append(m.Service.Spec.Endpoint.Ports, &warrenv1.PortSpec{Target: target})
 	}
-	m.Service.Spec.Endpoint.Ports = append(m.Service.Spec.Endpoint.Ports, &warrenv1.PortSpec{Target: 80, Protocol: warrenv1.Protocol_PROTOCOL_UDP})
+	m.Service.Spec.Endpoint.Ports = append(m.Service.Spec.Endpoint.Ports, &warrenv1.PortSpec{Target: 514, Protocol: warrenv1.Protocol_PROTOCOL_UDP})
 	if len(closed) > 0 {
 		m.Progress.Reason, m.Progress.ReasonTaskId = "runs, but does not listen on "+strings.Join(closed, ", ")+" yet", "t1"
 		m.Progress.ReasonAt = timestamppb.New(epoch.Add(-ran))
@@ -94,17 +94,17 @@ func TestServiceUpdateSucceedsWithClosedPortRange(t *testing.T) {
 	}
 }
 
-func TestServiceUpdateSucceedsWithClosedUDPPortBesideTCP(t *testing.T) {
+func TestServiceUpdateSucceedsWithClosedUDPPort(t *testing.T) {
 	order := web
-	order.Ports = []string{"80/tcp", "80/udp"}
+	order.Ports = []string{"80/tcp", "514/udp"}
 	tr := NewTracker(order, Limits{Monitor: time.Second}, epoch)
-	tr.Observe(toldClosed(0, "80/udp"), nil, epoch)
+	tr.Observe(toldClosed(0, "514/udp"), nil, epoch)
 	verdictIs(t, tr, time.Second, Arrived)
-	if !strings.HasPrefix(tr.hint, "web does not listen on 80/udp yet.") {
+	if !strings.HasPrefix(tr.hint, "web does not listen on 514/udp yet.") {
 		t.Errorf("got hint %q", tr.hint)
 	}
 	tr = NewTracker(order, Limits{Monitor: time.Second}, epoch)
-	tr.Observe(toldClosed(0, "80/tcp", "80/udp"), nil, epoch)
+	tr.Observe(toldClosed(0, "80/tcp", "514/udp"), nil, epoch)
 	verdictIs(t, tr, openTime, Stuck)
 }
 

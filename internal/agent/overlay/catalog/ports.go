@@ -124,6 +124,16 @@ func (c *Catalog) ReplacedPorts(id string) (ports []Port, all bool) {
 	return ports, all
 }
 
+// OthersListen reports whether a serving task of this task's service listens on a declared port.
+func (c *Catalog) OthersListen(id string) bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	t := c.tasks[id]
+	return t != nil && slices.ContainsFunc(c.servingTasks(t.service), func(other *task) bool {
+		return other != t && len(other.closedPorts()) < len(t.declaredPorts())
+	})
+}
+
 // PublishedPorts returns the ports that are published on this node, even if another program uses
 // them. The result `changed` reports whether the ports may have changed since the last call.
 func (c *Catalog) PublishedPorts() (ports []specs.NodePort, changed bool) {

@@ -76,6 +76,8 @@ func Missing(at Target, ports []Port) ([]Port, error) {
 type Watch struct {
 	// Urgent is set if clients wait for the program, because the task that it replaces has stopped.
 	Urgent bool
+	// Serves is set while the task receives connections. Nobody waits for its first port then.
+	Serves bool
 
 	at      Target
 	sockets *sockets // nil between checks that are far apart
@@ -158,6 +160,18 @@ func (w *Watch) AcceptsIPv6(ports []Port) (bool, error) {
 	return accepts, nil
 }
 
+// ListensOnTCP reports whether the target's program accepts connections on any TCP port.
+func (w *Watch) ListensOnTCP() (bool, error) {
+	if err := w.open(); err != nil {
+		return false, err
+	}
+	found, err := w.sockets.listening(TCP)
+	if err != nil {
+		return false, fmt.Errorf("look for listening ports in %s: %w", w.at.Namespace, err)
+	}
+	return slices.ContainsFunc(found, func(s socket) bool { return s.receives(w.at.Address) }), nil
+}
+
 // SetIPv6 changes the IPv6 address of the target. The task may get this address a moment later, so the next
 // checks follow soon.
 func (w *Watch) SetIPv6(addr netip.Addr) {
@@ -199,7 +213,7 @@ func (w *Watch) pause(now time.Time) time.Duration {
 		return longestLaterPause
 	case w.Urgent && now.Sub(w.started) < startTime:
 		return min(max(unchanged, firstPause), urgentPause)
-	case len(w.missing) == len(w.ports), now.Sub(w.started) < startTime:
+	case len(w.missing) == len(w.ports) && !w.Serves, now.Sub(w.started) < startTime:
 		return min(max(unchanged, firstPause), longestPause)
 	}
 	return min(max(unchanged/100, firstLaterPause), longestLaterPause)
