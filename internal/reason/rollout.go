@@ -6,6 +6,12 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
+// DelaysRollout reports whether a running rollout with this reason waits, and replaces no task now.
+func DelaysRollout(code warrenv1.ReasonCode) bool {
+	return code == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE ||
+		code == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE || code == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_NODE_FAULT
+}
+
 // rollout returns a text that explains why a rollout is in its current state.
 func rollout(r *warrenv1.Reason) string {
 	d := r.GetRollout()

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -41,7 +41,10 @@ func Text(r *warrenv1.Reason) string {
 	if r.GetCertificate() != nil {
 		return certificate(r)
 	}
-	if d := r.GetDisk(); d != nil {
+	if d := r.GetDisk(); d.GetReservedBytes() > 0 {
+		return fmt.Sprintf("the disk is too full: %s are free in %s, the image needs %s, and %s must stay free",
+			bytes(int64(d.GetFreeBytes())), d.GetFolder(), bytes(int64(d.GetNeededBytes()-d.GetReservedBytes())), bytes(int64(d.GetReservedBytes())))
+	} else if d != nil {
 		return fmt.Sprintf("the disk has no room for the image: it needs at least %s in %s, and %s are free", bytes(int64(d.GetNeededBytes())), d.GetFolder(), bytes(int64(d.GetFreeBytes())))
 	}
 	if r.GetRollout() != nil {
@@ -76,7 +79,7 @@ func start(r *warrenv1.Reason) string {
 	case warrenv1.ReasonCode_REASON_CODE_REGISTRY_RATE_LIMITED:
 		text := fmt.Sprintf("registry %s limits how much the node may pull", image.GetRegistry())
 		if at := image.GetRetryAt(); at != nil {
-			text += " until " + at.AsTime().Format(time.RFC3339)
+			text += " until " + texts.Time(at.AsTime())
 		}
 		return text
 	case warrenv1.ReasonCode_REASON_CODE_IMAGE_PULL_FAILED:
@@ -129,14 +132,16 @@ func node(r *warrenv1.Reason) string {
 	if r.GetCode() == warrenv1.ReasonCode_REASON_CODE_NODE_REMOVED {
 		return fmt.Sprintf("node %s was removed from the cluster", n.GetNode())
 	}
-	text := fmt.Sprintf("node %s is down since %s", n.GetNode(), n.GetDownSince().AsTime().Format(time.RFC3339))
+	text := fmt.Sprintf("node %s is down since %s", n.GetNode(), texts.Time(n.GetDownSince().AsTime()))
 	switch {
 	case !n.GetWaits():
 		return text
+	case n.GetHasData():
+		return text + "; waits for it, because it has the data of the task's volumes"
 	case n.GetWaitsUntil() == nil:
 		return text + "; waits for it, as --on-node-loss says"
 	}
-	return fmt.Sprintf("%s; waits for it until %s, as --on-node-loss says", text, n.GetWaitsUntil().AsTime().Format(time.RFC3339))
+	return fmt.Sprintf("%s; waits for it until %s, as --on-node-loss says", text, texts.Time(n.GetWaitsUntil().AsTime()))
 }
 
 // dependency returns a text that explains for which service a new service or a rollout waits.
@@ -148,6 +153,9 @@ func dependency(d *warrenv1.DependencyReason) string {
 }
 
 func condition(d *warrenv1.DependencyReason) string {
+	if d.GetUpdating() {
+		return "to be updated"
+	}
 	switch d.GetCondition() {
 	case warrenv1.DependencyCondition_DEPENDENCY_CONDITION_HEALTHY:
 		return "to be healthy"

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"strings"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -73,6 +74,42 @@ func FileSystemFaults(fs *warrenv1.NodeFileSystem) (kinds []warrenv1.NodeFaultKi
 		kinds = append(kinds, ReadOnlyFault)
 	}
 	return kinds
+}
+
+// RefusesWrites reports whether the fault f of a file system makes writes fail now, or very soon: at
+// most 1 % of its bytes or inodes are free, or it is read-only.
+func RefusesWrites(f *warrenv1.NodeFault, fs *warrenv1.NodeFileSystem) bool {
+	switch f.GetKind() {
+	case DiskFault:
+		return fs.GetFreeBytes() <= fs.GetTotalBytes()/100
+	case InodesFault:
+		return fs.GetFreeInodes() <= fs.GetTotalInodes()/100
+	}
+	return f.GetKind() == ReadOnlyFault
+}
+
+// These are the ends of the paths of the folders in which an agent stores volumes.
+const (
+	NamedVolumesFolder     = "/volumes/named"
+	AnonymousVolumesFolder = "/volumes/tasks"
+)
+
+// HasVolumes reports whether a file system has the node's named volumes.
+func HasVolumes(fs *warrenv1.NodeFileSystem) bool {
+	return slices.ContainsFunc(fs.GetFolders(), func(folder string) bool { return strings.HasSuffix(folder, NamedVolumesFolder) })
+}
+
+// HasOnlyVolumes reports whether the node uses a file system for nothing but volumes.
+func HasOnlyVolumes(fs *warrenv1.NodeFileSystem) bool {
+	return HasVolumes(fs) && !slices.ContainsFunc(fs.GetFolders(), func(folder string) bool {
+		return !strings.HasSuffix(folder, NamedVolumesFolder) && !strings.HasSuffix(folder, AnonymousVolumesFolder)
+	})
+}
+
+// HasImages reports whether containerd stores images on fs, which is one of `all` file systems of a node.
+// Older agents do not report this, but list containerd's file system first.
+func HasImages(all []*warrenv1.NodeFileSystem, fs *warrenv1.NodeFileSystem) bool {
+	return fs.GetImages() || !slices.ContainsFunc(all, (*warrenv1.NodeFileSystem).GetImages) && slices.Index(all, fs) <= 0
 }
 
 // BytesPercent returns how much of a file system's space is in use.

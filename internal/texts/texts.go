@@ -38,7 +38,12 @@ var digest = regexp.MustCompile(`\b(sha256:[0-9a-f]{12})[0-9a-f]{52}\b`)
 
 // ShortDigests shortens every image digest in a text for people to twelve hexadecimal digits, which
 // are enough to recognize an image.
-func ShortDigests(text string) string { return digest.ReplaceAllString(text, "$1") }
+func ShortDigests(text string) string {
+	if !strings.Contains(text, "sha256:") { // much faster than the regular expression
+		return text
+	}
+	return digest.ReplaceAllString(text, "$1")
+}
 
 // Distance returns how many bytes must be added, removed or replaced to change a into b (the
 // Levenshtein distance).
@@ -126,6 +131,9 @@ func Tail(text string, limit int) string {
 }
 
 func valid(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
+
+// Time returns a time as messages write it: 2026-01-31 17:05:00 UTC.
+func Time(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }
 
 // Age returns a duration in its largest unit that is exact enough for people: "90 seconds", "3 hours".
 func Age(d time.Duration) string {

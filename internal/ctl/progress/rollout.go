@@ -10,6 +10,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/view"
 	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -145,7 +146,7 @@ func (t *Tracker) decideRollout() bool {
 			what = "the rollback is paused"
 		}
 		t.verdict, t.rests, t.gist = Stuck, true, withWhy(what, r)
-		t.why = t.gist + fmt.Sprintf(" (%s); see `warrenctl why service %s`, then continue with `warrenctl service resume %s` or return to %s", t.Counts(), name, name, t.wayBack())
+		t.why = t.gist + fmt.Sprintf(" (%s); see `warrenctl why service %s`, then continue with `warrenctl service resume %s` or %s", t.Counts(), name, name, t.wayBack())
 		if next := t.afterFailure(r); next != "" {
 			t.why = t.gist + next
 		}
@@ -154,7 +155,7 @@ func (t *Tracker) decideRollout() bool {
 		t.why = t.gist + cmp.Or(t.afterFailure(r), fmt.Sprintf("; see `warrenctl why service %s`", name))
 	case state == warrenv1.RolloutState_ROLLOUT_STATE_WAITING && r.GetPromotes() >= s.GetOrders().GetPromotes() && t.manned():
 		t.verdict, t.gist = Arrived, t.Phase(time.Time{})
-		t.hint = fmt.Sprintf("Continue with `warrenctl service promote %s`, or return to %s.", name, t.wayBack())
+		t.hint = fmt.Sprintf("Continue with `warrenctl service promote %s`, or %s.", name, t.wayBack())
 	case r.GetRollback() && t.rolledBack() == nil && t.awaitsEarlierRun():
 		t.verdict, t.gist = Arrived, "rolled back, but "+r.GetReason().GetRollout().GetTask()+" may finish its work"
 		t.hint = t.target.Name + " still runs; " + t.override()
@@ -169,13 +170,17 @@ func (t *Tracker) decideRollout() bool {
 	return true
 }
 
-// wayBack returns the revision to which a rollout can return that is paused or waits for promotion,
-// and the command for this.
+// wayBack returns how users leave a rollout that is paused or waits for promotion. `service abort` does
+// not change a rollback, and a revision that has failed is no way back.
 func (t *Tracker) wayBack() string {
-	if r := t.rollout(); r.GetRollback() { // `service abort` does not change a rollback
-		return fmt.Sprintf("revision %d with `warrenctl service rollback %s --to %d`", r.GetFrom(), t.target.Name, r.GetFrom())
+	switch r, s := t.rollout(), t.latest.GetService(); {
+	case !r.GetRollback():
+		return "return to the previous revision with `warrenctl service abort " + t.target.Name + "`"
+	case t.rolledBack() != nil || s.GetWrittenBy() == specs.WrittenByWarren || s.GetPreviousRevision() != r.GetFrom():
+		return "deploy a corrected version"
+	default:
+		return fmt.Sprintf("return to revision %d with `warrenctl service rollback %s --to %[1]d`", r.GetFrom(), t.target.Name)
 	}
-	return "the previous revision with `warrenctl service abort " + t.target.Name + "`"
 }
 
 // manned reports whether at least the desired number of tasks runs, of any revision.
@@ -255,8 +260,7 @@ func (t *Tracker) Phase(now time.Time) string {
 	default:
 		return ""
 	}
-	switch r.GetReason().GetCode() {
-	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE, warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE:
+	if reason.DelaysRollout(r.GetReason().GetCode()) {
 		return message(r)
 	}
 	phase := t.running(now)

@@ -149,8 +149,15 @@ func TestPausedRollbackErrorExplainsNextSteps(t *testing.T) {
 	tr := NewTracker(webTo3, Limits{}, epoch)
 	tr.Observe(m, nil, epoch)
 	if verdict, why := tr.Verdict(epoch); verdict != Stuck || !strings.HasPrefix(why, "the rollback is paused (1/5 updated)") ||
-		!strings.HasSuffix(why, "or return to revision 3 with `warrenctl service rollback web --to 3`") {
+		!strings.HasSuffix(why, "or deploy a corrected version") {
 		t.Errorf("verdict %d: %s", verdict, why)
+	}
+	// A user has rolled back from a revision that had worked.
+	m.Service.PreviousRevision = 3
+	tr = NewTracker(Target{Name: "web", Revision: 2, Reverts: true}, Limits{}, epoch)
+	tr.Observe(m, nil, epoch)
+	if _, why := tr.Verdict(epoch); !strings.HasSuffix(why, "or return to revision 3 with `warrenctl service rollback web --to 3`") {
+		t.Errorf("got %s", why)
 	}
 }
 

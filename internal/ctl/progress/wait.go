@@ -7,14 +7,15 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// waitCode returns the reason why the rollout replaces no task now: it waits for another service, or for
-// tasks that are unavailable. The result is 0 if the rollout does not wait.
+// waitCode returns the reason why the rollout replaces no task now: it waits for another service, for
+// tasks that are unavailable, or for a node with a fault. The result is 0 if the rollout does not wait.
 func (t *Tracker) waitCode() warrenv1.ReasonCode {
 	r, overrides := t.rollout(), t.latest.GetService().GetOrders().GetOverrides()
 	switch code := r.GetReason().GetCode(); {
 	case r.GetState() != warrenv1.RolloutState_ROLLOUT_STATE_RUNNING:
 	case code == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE && !overrides.GetDependencies(),
-		code == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE && !overrides.GetUnavailable():
+		code == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE && !overrides.GetUnavailable(),
+		code == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_NODE_FAULT && !overrides.GetUnavailable():
 		return code
 	}
 	return 0
@@ -44,6 +45,9 @@ func (t *Tracker) override() string {
 		text, flag = "to update without waiting", "--no-deps"
 	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE:
 		text, flag = "to stop a task anyway", "--ignore-unavailable"
+	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_NODE_FAULT:
+		text = "`warrenctl why " + t.target.Name + "` shows how to repair the node; to stop the task anyway"
+		flag = "--ignore-unavailable"
 	default:
 		return ""
 	}

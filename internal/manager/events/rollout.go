@@ -47,8 +47,7 @@ func waits(add func(action, format string, args ...any), was, r *warrenv1.Rollou
 	if why.GetCode() == earlier.GetCode() && why.GetRollout().GetDependency().GetService() == earlier.GetRollout().GetDependency().GetService() {
 		return
 	}
-	switch why.GetCode() {
-	case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE, warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE:
+	if reason.DelaysRollout(why.GetCode()) {
 		// The action rollout-waiting means that a user must promote the rollout.
 		add("rollout-delayed", "delays its rollout to revision %d: it %s", r.GetTo(), reason.Text(why))
 	}

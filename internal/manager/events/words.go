@@ -202,7 +202,7 @@ func until(n *warrenv1.Node) string {
 	if n.GetSpec().GetDrainDeadline() == nil {
 		return ""
 	}
-	return "; tasks that are left at " + n.GetSpec().GetDrainDeadline().AsTime().UTC().Format(time.RFC3339) + " are stopped"
+	return "; tasks that are left at " + texts.Time(n.GetSpec().GetDrainDeadline().AsTime()) + " are stopped"
 }
 
 // hasTasks reports whether a node has tasks that have not ended.

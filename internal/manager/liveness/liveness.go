@@ -12,6 +12,7 @@ import (
 	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/loop"
+	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
@@ -225,7 +226,10 @@ func updateTasks(s state.Snapshot, n *warrenv1.Node, transaction *state.Transact
 				if !end.IsZero() {
 					wake = times.Earlier(wake, last)
 				}
-				some = markWaiting(transaction, t, why(true, end)) || some
+				waiting := why(true, end)
+				waiting.GetNode().HasData = service.GetSpec().GetNodeLoss().GetAction() == warrenv1.NodeLossAction_NODE_LOSS_ACTION_UNSPECIFIED &&
+					slot.WaitsForNode(s, service)
+				some = markWaiting(transaction, t, waiting) || some
 				continue
 			}
 			if id := t.GetServiceId(); !checked[id] {

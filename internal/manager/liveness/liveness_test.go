@@ -168,7 +168,7 @@ func TestTaskIsLostWhenItsNodeIsDown(t *testing.T) {
 	transaction, _ := decide(store.Snapshot(), "n1", statetest.Epoch.Add(time.Minute), statetest.Epoch)
 	statetest.Commit(t, statetest.NewProposer(store), transaction)
 	a, b := store.Snapshot().Task("a"), store.Snapshot().Task("b")
-	if got, want := a.GetStatus().GetError(), "node n1 is down since 2000-01-01T00:01:00Z"; got != want {
+	if got, want := a.GetStatus().GetError(), "node n1 is down since 2000-01-01 00:01:00 UTC"; got != want {
 		t.Errorf("error %q, want %q", got, want)
 	}
 	if a.GetDesired() != warrenv1.DesiredState_DESIRED_STATE_SHUTDOWN || b.GetDesired() != warrenv1.DesiredState_DESIRED_STATE_REMOVE {

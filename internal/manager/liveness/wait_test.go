@@ -98,8 +98,8 @@ func (s *story) at(d time.Duration) time.Time { return statetest.Epoch.Add(d) }
 const (
 	running = warrenv1.TaskState_TASK_STATE_RUNNING
 	lost    = warrenv1.TaskState_TASK_STATE_LOST
-	forEver = "node n1 is down since 2000-01-01T00:00:03Z; waits for it, as --on-node-loss says"
-	anHour  = "node n1 is down since 2000-01-01T00:00:03Z; waits for it until 2000-01-01T01:00:03Z, as --on-node-loss says"
+	forEver = "node n1 is down since 2000-01-01 00:00:03 UTC; waits for it, as --on-node-loss says"
+	anHour  = "node n1 is down since 2000-01-01 00:00:03 UTC; waits for it until 2000-01-01 01:00:03 UTC, as --on-node-loss says"
 )
 
 func TestTaskWaitsForNodeThatIsDown(t *testing.T) {
@@ -133,7 +133,7 @@ func TestTaskIsLostWhenItsWaitForNodeEnds(t *testing.T) {
 	s.expect("d", running, false, anHour)
 	s.after(end)
 	s.expect("d", lost, false, "")
-	if got := s.store.Snapshot().Task("d").GetStatus().GetError(); got != "node n1 is down since 2000-01-01T00:00:03Z" {
+	if got := s.store.Snapshot().Task("d").GetStatus().GetError(); got != "node n1 is down since 2000-01-01 00:00:03 UTC" {
 		t.Errorf("error %q", got)
 	}
 }

@@ -33,6 +33,10 @@ func Waits(s state.Snapshot, serviceID string) (warnings []string) {
 			break
 		}
 	}
+	if t, f := slot.WaitsForFault(s, service); t != nil && !isJob {
+		warnings = append(warnings, "the update "+reason.Text(slot.FaultReason(s, t, f))+
+			"; it waits until this is repaired, unless you give --ignore-unavailable")
+	}
 	if service.GetReverted() {
 		return warnings
 	}
@@ -45,10 +49,8 @@ func Waits(s state.Snapshot, serviceID string) (warnings []string) {
 			warnings = append(warnings, fmt.Sprintf("the update would fail, because service %s, which it depends on, has failed; --no-deps ignores this", awaited.GetService()))
 		default:
 			warnings = append(warnings, "the update first "+reason.Text(&warrenv1.Reason{
-				Code: warrenv1.ReasonCode_REASON_CODE_WAITS_FOR_SERVICE,
-				Details: &warrenv1.Reason_Dependency{Dependency: &warrenv1.DependencyReason{
-					Service: awaited.GetService(), Condition: wait.Dependency.GetCondition(),
-				}},
+				Code:    warrenv1.ReasonCode_REASON_CODE_WAITS_FOR_SERVICE,
+				Details: &warrenv1.Reason_Dependency{Dependency: wait.Reason(s)},
 			})+"; --no-deps skips this")
 		}
 	}

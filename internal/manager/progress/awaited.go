@@ -104,6 +104,14 @@ type Wait struct {
 	Task *warrenv1.Task
 }
 
+// Reason returns the wait as the details of a reason.
+func (w *Wait) Reason(s state.Snapshot) *warrenv1.DependencyReason {
+	name, condition := w.Dependency.GetService(), w.Dependency.GetCondition()
+	other := s.ServiceByName(name)
+	updating := condition != completed && !specs.IsJob(other.GetSpec()) && changing(other)
+	return &warrenv1.DependencyReason{Service: name, Condition: condition, Updating: updating}
+}
+
 // WaitFor returns a condition of `service` that the new revision of one of the awaited services does not
 // meet, or nil. A service that has failed takes precedence.
 func WaitFor(s state.Snapshot, service *warrenv1.Service, awaited []*warrenv1.AwaitedService) (first *Wait) {

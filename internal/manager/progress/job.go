@@ -19,7 +19,7 @@ func countJob(s state.Snapshot, service *warrenv1.Service, slots []slot.Slot, wa
 			if t.GetStatus().GetHealth().GetState() == warrenv1.HealthState_HEALTH_STATE_UNHEALTHY {
 				p.Unhealthy++
 			}
-			if !slot.Running(t) {
+			if !slot.Running(t) || slot.OnDownNode(s, t) {
 				continue
 			}
 			p.Running++

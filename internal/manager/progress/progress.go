@@ -2,12 +2,14 @@ package progress
 
 import (
 	"cmp"
+	"slices"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -35,6 +37,14 @@ func Of(s state.Snapshot, service *warrenv1.Service) *warrenv1.ServiceProgress {
 func Summary(s state.Snapshot, service *warrenv1.Service) *warrenv1.ServiceProgress {
 	slots := slot.Of(s, service.GetMeta().GetId())
 	return count(s, service, slots, demandOf(s, service, slots))
+}
+
+// Summarize returns the results of Summary and WantedSlots, but reads the tasks only once.
+func Summarize(s state.Snapshot, service *warrenv1.Service) (*warrenv1.ServiceProgress, []slot.Slot) {
+	slots := slot.Of(s, service.GetMeta().GetId())
+	wanted := demandOf(s, service, slots)
+	p := count(s, service, slots, wanted)
+	return p, slices.DeleteFunc(slots, func(in slot.Slot) bool { return !wanted.includes(&in) })
 }
 
 func count(s state.Snapshot, service *warrenv1.Service, slots []slot.Slot, wanted demand) *warrenv1.ServiceProgress {
@@ -124,8 +134,7 @@ func rolledOut(service *warrenv1.Service) bool {
 func rolloutWaits(service *warrenv1.Service) bool {
 	r := service.GetRollout()
 	waits := r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_PAUSED || r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_WAITING ||
-		r.GetReason().GetCode() == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE ||
-		r.GetReason().GetCode() == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE
+		reason.DelaysRollout(r.GetReason().GetCode())
 	return waits && r.GetTo() == service.GetRevision()
 }
 

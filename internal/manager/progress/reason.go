@@ -130,11 +130,20 @@ func explanations(service *warrenv1.Service, s *slot.Slot, m *mover) []explanati
 			found = append(found, explanation{m.moveReason(t), id, status.GetSince(), nil})
 		}
 	}
-	if len(s.Ended) > 0 && s.Ended[0].GetRevision() == service.GetRevision() {
+	if len(s.Ended) > 0 && s.Ended[0].GetRevision() == service.GetRevision() && !overtaken(s) {
 		id, status := s.Ended[0].GetMeta().GetId(), s.Ended[0].GetStatus()
 		found = append(found, explanation{ending(status), id, status.GetSince(), status})
 	}
 	return found
+}
+
+// overtaken reports whether the end of a slot's last task no longer explains anything: a later task
+// serves, or the task was lost with its node and its replacement has another node.
+func overtaken(s *slot.Slot) bool {
+	lost := s.Ended[0].GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_LOST
+	return slices.ContainsFunc(s.Live, func(t *warrenv1.Task) bool {
+		return compareAge(s.Ended[0], t) < 0 && (slot.Serving(t) || lost && !slot.Unassigned(t))
+	})
 }
 
 // notServing returns a text that says why a running task receives no connections.

@@ -32,9 +32,7 @@ func (v *survey) await(failures map[uint64]string) *warrenv1.Service {
 			r.Awaited, r.AdvancedAt = nil, r.Since
 		})
 	}
-	why := &warrenv1.RolloutReason{
-		Dependency: &warrenv1.DependencyReason{Service: wait.Dependency.GetService(), Condition: wait.Dependency.GetCondition()},
-	}
+	why := &warrenv1.RolloutReason{Dependency: wait.Reason(v.snapshot)}
 	if !wait.Failed && !v.elapsed(r.GetAdvancedAt(), v.policy.ProgressDeadline) {
 		return v.withReason(reasonOf(warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE, why))
 	}

@@ -219,15 +219,17 @@ func (v *survey) trackClosed() *warrenv1.Service {
 
 func (v *survey) waitsForNodes() bool { return v.allClosed() || v.blocked }
 
-// trackBlocked records that a rollout waits for unavailable tasks or for an earlier migration, and removes
-// this reason afterwards.
+// trackBlocked records that a rollout waits for unavailable tasks, for a node with a fault or for an
+// earlier migration, and removes this reason afterwards.
 func (v *survey) trackBlocked() *warrenv1.Service {
 	switch code := v.service.GetRollout().GetReason().GetCode(); {
+	case v.blocked && v.service.GetReverted() && v.service.GetWrittenBy() == specs.WrittenByWarren:
+		return nil // the failure that has caused the rollback remains visible
 	case v.blocked:
-		return v.withReason(v.unavailableReason())
+		return v.withReason(v.blockedReason())
 	case v.earlier != nil && v.service.GetWrittenBy() != specs.WrittenByWarren: // a failure remains visible
 		return v.withReason(v.earlierRunReason())
-	case code == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE, code == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE:
+	case reason.DelaysRollout(code):
 		return v.withReason(nil)
 	}
 	return nil

@@ -44,9 +44,11 @@ type survey struct {
 	withoutRoom int
 
 	// availability is set only with stop-first order. blocked is set if the rollout waits because too
-	// many slots are missing.
+	// many slots are missing, or for the end of a node's fault.
 	availability availability
 	blocked      bool
+	// faulted are the outdated tasks that must not stop now: see slot.RestartFault.
+	faulted []*warrenv1.Task
 	// These fields are set only if the service runs to its end: the number of slots whose last program has
 	// succeeded, by revision; whether a program is in its first attempt; and such a task of an earlier
 	// revision, which must finish first.
@@ -85,6 +87,8 @@ type slotState struct {
 	paired bool
 	// missing is set if the slot is missing from the application: see availability.
 	missing bool
+	// faulted is set if the slot's task is in survey.faulted.
+	faulted bool
 }
 
 // newSurvey examines a service's slots, and compares them with the record of the rollout in
@@ -160,6 +164,7 @@ func (v *survey) addSlot(s *slot.Slot) {
 		v.countSlot(&p)
 	}
 	v.countAvailability(&p)
+	v.countFaulted(&p)
 	if len(s.Live) == 1 && len(p.updated) == 1 && v.reliable(&p, p.updated[0]) {
 		return // the usual case
 	}

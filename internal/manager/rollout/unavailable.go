@@ -48,6 +48,16 @@ func (v *survey) countAvailability(p *slotState) {
 	}
 }
 
+// countFaulted adds the task of a slot to survey.faulted, if an update must not stop it now.
+func (v *survey) countFaulted(p *slotState) {
+	if p.closed || len(p.outdated) == 0 || slices.ContainsFunc(p.updated, slot.Running) {
+		return
+	}
+	if p.faulted = slot.RestartFault(v.snapshot, v.service, p.outdated[0]) != nil; p.faulted {
+		v.faulted = append(v.faulted, p.outdated[0])
+	}
+}
+
 // rejoins reports whether the node of a member has just returned. The first report after a reboot can still
 // describe the earlier run, and the member needs the same time to join its peers as a new one.
 func (v *survey) rejoins(t *warrenv1.Task) bool {
@@ -72,10 +82,12 @@ func (v *survey) canSpare(p *slotState, why trigger) bool {
 		return true
 	case why > outdated:
 		return a.missing-a.unplaced < v.policy.MaxUnavailable
+	case p.faulted:
+		return false
 	case !v.countsMissing() || v.ignoresMissing():
 		return true
-	default:
-		return a.missing < v.policy.Parallelism
+	default: // a member of a quorum on a full disk may serve, but it does not help the others
+		return a.missing+len(v.faulted) < v.policy.Parallelism
 	}
 }
 
@@ -87,15 +99,19 @@ func (d *decision) stopCounted(p *slotState, t *warrenv1.Task) {
 	}
 }
 
-// isBlocked reports whether the rollout can do nothing until lost nodes return.
+// isBlocked reports whether the rollout can do nothing until lost nodes return, or faults of nodes end.
 func (v *survey) isBlocked() bool {
-	a := v.availability
-	return v.active && v.countsMissing() && !v.ignoresMissing() &&
-		len(a.away) >= v.policy.Parallelism && a.next > 0 && a.next >= v.unfinished
+	a, faulted := v.availability, len(v.faulted)
+	return v.active && (faulted > 0 && faulted >= v.unfinished || v.countsMissing() && !v.ignoresMissing() &&
+		len(a.away)+faulted >= v.policy.Parallelism && a.next > 0 && a.next >= v.unfinished)
 }
 
-// unavailableReason returns the reason why a blocked rollout waits.
-func (v *survey) unavailableReason() *warrenv1.Reason {
+// blockedReason returns the reason why a blocked rollout waits.
+func (v *survey) blockedReason() *warrenv1.Reason {
+	if len(v.faulted) > 0 {
+		t := v.faulted[0]
+		return slot.FaultReason(v.snapshot, t, slot.RestartFault(v.snapshot, v.service, t))
+	}
 	away := v.availability.away
 	why := &warrenv1.RolloutReason{Unavailable: uint32(len(away)), Slots: v.service.GetSpec().GetReplicated().GetReplicas()}
 	v.nameTask(why, away[0])
