@@ -179,6 +179,7 @@ var shows = map[string][]string{
 	"why schedule":          {"report", "object", "name", "wanted"},
 	"why stack":             {"shop", "object", "name", "condition"},
 	"why volume":            {"data", "object", "name", "condition"},
+	"why manager":           {"HOST", "object", "name", "condition"},
 	"why any":               {"web", "object", "name", "wanted"},
 	"logs":                  {"web", "time", "service", "task", "taskId", "node", "stream", "line"},
 	"events":                {"--filter type=service", "index", "time", "object", "objectId", "objectName", "action"},
@@ -310,7 +311,8 @@ func TestCommandJSONOutputHasExpectedKeys(t *testing.T) {
 	}
 	do("image", "push", "--file", image, "shop:4")
 	for _, name := range slices.Sorted(maps.Keys(shows)) {
-		args := strings.Fields(strings.NewReplacer("IMAGE", image, "BACKUP", backup, "COMPOSE", files).Replace(shows[name][0]))
+		host, _ := os.Hostname() // the name of the manager
+		args := strings.Fields(strings.NewReplacer("HOST", host, "IMAGE", image, "BACKUP", backup, "COMPOSE", files).Replace(shows[name][0]))
 		line := strings.Fields(strings.TrimSuffix(name, " any"))
 		for form, read := range map[string]func([]byte) ([]any, error){"json": readJSON, "yaml": readYAML} {
 			out := do(slices.Concat(line, []string{"-o", form}, args)...)

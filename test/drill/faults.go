@@ -34,11 +34,11 @@ var (
 		start: method((*machine.Machine).Shutdown), repair: method((*machine.Machine).PowerOn), isolates: true, brief: true,
 	}
 	powerCut = breakage{
-		fault: fault{cause: words("down")}, isolates: true,
+		fault: fault{cause: words("down|not answered")}, isolates: true,
 		start: simply((*machine.Machine).Kill), repair: method((*machine.Machine).PowerOn),
 	}
 	cable = breakage{
-		fault: fault{cause: words("down")}, isolates: true,
+		fault: fault{cause: words("down|not answered")}, isolates: true,
 		start: simply((*machine.Machine).Partition), repair: simply((*machine.Machine).Heal),
 	}
 	overlayBlocked = breakage{

@@ -19,12 +19,13 @@ type Why struct {
 	Schedule WhySchedule `cmd:"" help:"Explain why runs of a schedule have failed or were skipped."`
 	Stack    WhyStack    `cmd:"" help:"Explain which services of a stack do not work."`
 	Volume   WhyVolume   `cmd:"" help:"Explain why the data of a volume is not available."`
+	Manager  WhyManager  `cmd:"" help:"Explain why a manager is not reachable, or cannot store the state."`
 	Any      WhyAny      `cmd:"" default:"withargs" hidden:"" help:"Explain the object of this name."`
 }
 
 // Help returns the text below the usage line.
 func (Why) Help() string {
-	return "Shows the desired and the actual state, the causes of a difference with remedies, and what happened. Without a type, the command looks for a service with this name, then for a task, a node, a schedule, a stack and a volume.\n\n" +
+	return "Shows the desired and the actual state, the causes of a difference with remedies, and what happened. Without a type, the command looks for a service with this name, then for a task, a node, a schedule, a stack, a volume and a manager.\n\n" +
 		"Examples:\n\n    warrenctl why web\n    warrenctl why task web.3 -o json\n    warrenctl why node n2\n    warrenctl why stack shop --check"
 }
 
@@ -129,10 +130,21 @@ func (c *WhyVolume) Run(ctx context.Context, s *Session) error {
 	return c.run(ctx, s, warrenv1.EventObject_EVENT_OBJECT_VOLUME, c.Name)
 }
 
+// WhyManager is the command `why manager`.
+type WhyManager struct {
+	explain
+	Ref string `arg:"" name:"manager" help:"Hostname, id or the first characters of an id."`
+}
+
+// Run runs the command.
+func (c *WhyManager) Run(ctx context.Context, s *Session) error {
+	return c.run(ctx, s, warrenv1.EventObject_EVENT_OBJECT_MANAGER, c.Ref)
+}
+
 // WhyAny is the command `why` with only a name.
 type WhyAny struct {
 	explain
-	Ref string `arg:"" name:"name" complete:"any" help:"Name or id of a service, task, node, schedule, stack or volume."`
+	Ref string `arg:"" name:"name" complete:"any" help:"Name or id of a service, task, node, schedule, stack, volume or manager."`
 }
 
 // Run runs the command.

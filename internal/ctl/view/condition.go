@@ -19,7 +19,9 @@ type judged interface{ GetCondition() *warrenv1.Condition }
 // withConditions appends the columns CONDITION and CAUSE to a table that has a row for each entry. While
 // no entry has a problem, only the wide table shows them.
 func withConditions[T judged](t *output.Table, entries []T) *output.Table {
-	well := !slices.ContainsFunc(entries, func(e T) bool { return specs.IsProblem(e.GetCondition().GetState()) })
+	well := !slices.ContainsFunc(entries, func(e T) bool {
+		return specs.IsProblem(e.GetCondition().GetState()) && !e.GetCondition().GetStopped()
+	})
 	t.Columns = append(t.Columns,
 		output.Column{Title: "CONDITION", Key: "Condition", Wide: well},
 		output.Column{Title: "CAUSE", Key: "Cause", Wide: well, Elastic: true})
@@ -33,13 +35,19 @@ func withConditions[T judged](t *output.Table, entries []T) *output.Table {
 // conditionState returns the state of a condition as a word. It is empty if the manager is too old to
 // report conditions.
 func conditionState(c *warrenv1.Condition) string {
-	if c == nil {
+	switch {
+	case c == nil:
 		return ""
+	case c.GetStopped():
+		return "stopped"
 	}
 	return texts.Enum(c.GetState())
 }
 
 func conditionColour(c *warrenv1.Condition) output.Colour {
+	if c.GetStopped() {
+		return output.Faint
+	}
 	switch c.GetState() {
 	case warrenv1.ConditionState_CONDITION_STATE_WORKING, warrenv1.ConditionState_CONDITION_STATE_COMPLETED:
 		return output.Good

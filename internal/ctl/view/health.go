@@ -7,6 +7,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -15,7 +16,7 @@ func HealthState(s warrenv1.HealthState) string {
 	if s == warrenv1.HealthState_HEALTH_STATE_UNSPECIFIED {
 		return "none"
 	}
-	return word(s.String(), "HEALTH_STATE_")
+	return texts.Enum(s)
 }
 
 // Health describes the health of a task, such as "unhealthy: 3 failed probes". It is empty for a
@@ -73,7 +74,7 @@ func (p *page) taskHealth(s *warrenv1.TaskStatus, now time.Time) {
 		if n := i.GetAttempt(); n > 0 {
 			said += ", attempt " + strconv.FormatUint(uint64(n), 10)
 		}
-		said += ": " + word(i.GetKind().String(), "INCIDENT_KIND_")
+		said += ": " + texts.Enum(i.GetKind())
 		if m := output.OneLine(reason.OfIncident(i).GetText()); m != "" {
 			said += ": " + m
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -18,7 +19,7 @@ func JobState(s *warrenv1.Service) string {
 	case run.GetStartedAt() == nil && run.GetState() <= warrenv1.JobState_JOB_STATE_RUNNING:
 		return "pending"
 	default:
-		return word(run.GetState().String(), "JOB_STATE_")
+		return texts.Enum(run.GetState())
 	}
 }
 
@@ -31,18 +32,6 @@ func currentRun(s *warrenv1.Service) *warrenv1.JobRun {
 		return run
 	}
 	return nil
-}
-
-func jobColour(state string) output.Colour {
-	switch state {
-	case "complete":
-		return output.Good
-	case "failed", "stopped":
-		return output.Bad
-	case "removing":
-		return output.Faint
-	}
-	return output.Warning
 }
 
 // JobCompleted returns how many tasks of a job have completed, such as 3/10.
@@ -68,7 +57,7 @@ func Jobs(entries []*warrenv1.ServiceEntry, now time.Time) *output.Table {
 		t.Rows = append(t.Rows, output.Row{
 			ID: s.GetMeta().GetId(), Name: s.GetSpec().GetName(), Object: e,
 			Cells: []output.Cell{
-				cell(s.GetSpec().GetName()), {Text: state, Colour: jobColour(state)}, cell(JobCompleted(s, e.GetProgress())),
+				cell(s.GetSpec().GetName()), {Text: state, Colour: conditionColour(e.GetCondition())}, cell(JobCompleted(s, e.GetProgress())),
 				cell(Ago(run.GetStartedAt(), now)), cell(runDuration(run, now)), cell(exit), cell(e.GetProgress().GetReason()),
 				id(s.GetMeta().GetId()), cell(Mode(s.GetSpec())), cell(Image(s.GetSpec().GetTask().GetContainer().GetImage())),
 			},
@@ -95,7 +84,7 @@ func runDuration(run *warrenv1.JobRun, now time.Time) string {
 // jobReplicas returns the number of a job's tasks in `service ls` as Docker does: those that run and
 // should run now, and those that have completed (the list of services in docker/cli,
 // docs/reference/commandline/service_ls.md).
-func jobReplicas(s *warrenv1.Service, p *warrenv1.ServiceProgress) output.Cell {
+func jobReplicas(s *warrenv1.Service, p *warrenv1.ServiceProgress) string {
 	state, run := JobState(s), currentRun(s)
 	now := uint32(0)
 	if run.GetEndedAt() == nil {
@@ -108,11 +97,7 @@ func jobReplicas(s *warrenv1.Service, p *warrenv1.ServiceProgress) output.Cell {
 	if state == "failed" || state == "stopped" {
 		said += ", " + state
 	}
-	c := output.Cell{Text: fmt.Sprintf("%d/%d (%s)", p.GetRunning(), now, said), Colour: jobColour(state)}
-	if state == "removing" {
-		c.Text += " (removing)"
-	}
-	return c
+	return fmt.Sprintf("%d/%d (%s)", p.GetRunning(), now, said)
 }
 
 // job adds the state of a job's latest run to the page.

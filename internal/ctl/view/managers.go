@@ -90,24 +90,10 @@ func Managers(managers []*warrenv1.Manager, now time.Time) *output.Table {
 			ID: m.GetId(), Name: m.GetHostname(), Object: m,
 			Cells: []output.Cell{
 				id(m.GetId()), cell(m.GetHostname()),
-				{Text: capital(ManagerStatus(m)), Colour: managerColour(m)},
+				{Text: capital(ManagerStatus(m)), Colour: conditionColour(m.GetCondition())},
 				cell(m.GetAddr()), cell(version.Display(m.GetVersion())), cell(expires),
 			},
 		})
 	}
 	return withConditions(t, managers)
-}
-
-func managerColour(m *warrenv1.Manager) output.Colour {
-	switch {
-	case m.GetDisk().GetState() == warrenv1.ManagerDiskState_MANAGER_DISK_STATE_FAILING:
-		return output.Bad
-	case m.GetDisk() != nil && m.GetReachable():
-		return output.Warning
-	case m.GetLeader(), m.GetReachable() && m.GetVoter():
-		return output.Good
-	case !m.GetReachable():
-		return output.Bad
-	}
-	return output.Warning
 }

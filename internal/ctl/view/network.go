@@ -13,6 +13,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -275,7 +276,7 @@ func (p *page) overlay(e *warrenv1.NodeEntry, peers []*warrenv1.OverlayPeer, pro
 		p.say("IPv6", ipv6State(o))
 		p.say("Public IPv6 range", n.GetSpec().GetIpv6Range())
 		if kind := o.GetKind(); kind != 0 {
-			p.say("WireGuard", word(kind.String(), "WIRE_GUARD_KIND_"))
+			p.say("WireGuard", texts.Enum(kind))
 		}
 		p.say("Public key", o.GetPublicKey())
 		p.say("Endpoint", cmp.Or(e.GetWireguardEndpoint(), n.GetSpec().GetWireguardEndpoint()))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -94,7 +95,7 @@ func Plan(name string, p *warrenv1.ServicePlan) *output.Table {
 }
 
 // Planned returns in a word what an update would do with a task.
-func Planned(a warrenv1.PlannedAction) string { return word(a.String(), "PLANNED_ACTION_") }
+func Planned(a warrenv1.PlannedAction) string { return texts.Enum(a) }
 
 func planColour(a warrenv1.PlannedAction) output.Colour {
 	switch a {
@@ -146,7 +147,7 @@ func PlanCounts(p *warrenv1.ServicePlan) string {
 	return counts
 }
 
-func rolloutState(r *warrenv1.Rollout) string { return word(r.GetState().String(), "ROLLOUT_STATE_") }
+func rolloutState(r *warrenv1.Rollout) string { return texts.Enum(r.GetState()) }
 
 // Comparison returns what the web requests say about the latest rollout of a service, or nil.
 func Comparison(s *warrenv1.Service) *warrenv1.RequestComparison {
@@ -164,7 +165,7 @@ func overrideOf(s *warrenv1.Service) string {
 		switch update := "`warrenctl service update " + s.GetSpec().GetName(); r.GetReason().GetCode() {
 		case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE:
 			return update + " --no-deps` ends the wait"
-		case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE:
+		case warrenv1.ReasonCode_REASON_CODE_ROLLOUT_UNAVAILABLE, warrenv1.ReasonCode_REASON_CODE_ROLLOUT_NODE_FAULT:
 			return update + " --ignore-unavailable` ends the wait"
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/specflags"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -48,7 +49,7 @@ func LastRun(s *warrenv1.Schedule) *warrenv1.ScheduleRun {
 }
 
 // RunResult returns the state of a run as a word.
-func RunResult(s warrenv1.ScheduleRunState) string { return word(s.String(), "SCHEDULE_RUN_STATE_") }
+func RunResult(s warrenv1.ScheduleRunState) string { return texts.Enum(s) }
 
 // runState describes the state of a run: Complete 3 hours ago.
 func runState(r *warrenv1.ScheduleRun, now time.Time) string {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/ctl/output"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -132,7 +133,7 @@ var stackActions = map[warrenv1.StackAction]struct {
 }
 
 // StackKind returns the kind of an object of a stack as a word.
-func StackKind(k warrenv1.StackObjectKind) string { return word(k.String(), "STACK_OBJECT_KIND_") }
+func StackKind(k warrenv1.StackObjectKind) string { return texts.Enum(k) }
 
 // StackPlan returns the table of what a deploy or rollback would do.
 func StackPlan(changes []*warrenv1.StackChange) *output.Table {

@@ -34,14 +34,11 @@ func Services(entries []*warrenv1.ServiceEntry, now time.Time) *output.Table {
 	for _, e := range entries {
 		s, p := e.GetService(), e.GetProgress()
 		replicas := cell(fmt.Sprintf("%d/%d", p.GetRunning(), p.GetDesired()) + standing(s, p))
-		switch {
-		case specs.IsJob(s.GetSpec()):
-			replicas = jobReplicas(s, p)
-		case s.GetRemoving():
-			replicas.Text += " (removing)"
-			replicas.Colour = output.Faint
-		default:
-			replicas.Colour = conditionColour(e.GetCondition())
+		if specs.IsJob(s.GetSpec()) {
+			replicas.Text = jobReplicas(s, p)
+		}
+		if replicas.Colour = conditionColour(e.GetCondition()); s.GetRemoving() {
+			replicas = output.Cell{Text: replicas.Text + " (removing)", Colour: output.Faint}
 		}
 		ports := cell(Ports(s))
 		if len(s.GetEndpoint().GetProblems()) > 0 {
@@ -224,7 +221,7 @@ func endedLast(e *warrenv1.TaskEntry) int {
 func Nodes(entries []*warrenv1.NodeEntry, managers []*warrenv1.Manager, now time.Time) *output.Table {
 	managing := map[string]output.Cell{}
 	for _, m := range managers {
-		managing[m.GetHostname()] = output.Cell{Text: capital(ManagerStatus(m)), Colour: managerColour(m)}
+		managing[m.GetHostname()] = output.Cell{Text: capital(ManagerStatus(m)), Colour: conditionColour(m.GetCondition())}
 	}
 
 	marked := slices.ContainsFunc(entries, func(e *warrenv1.NodeEntry) bool {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/ctl/output"
+	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -36,7 +37,7 @@ func Volumes(entries []*warrenv1.VolumeEntry, now time.Time) *output.Table {
 		for _, c := range e.GetCopies() {
 			switch name := nodeName(c.GetHostname(), c.GetCopy().GetNodeId()); {
 			case c.GetCopy().GetDeleting():
-			case c.GetCopy().GetSuperseded():
+			case isOld(e, c):
 				nodes = append(nodes, name+"(old)")
 			default:
 				nodes = append(nodes, name)
@@ -59,12 +60,21 @@ func Volumes(entries []*warrenv1.VolumeEntry, now time.Time) *output.Table {
 	return withConditions(t, entries)
 }
 
+// isOld reports whether a copy of a volume has outdated data, which no task will use.
+func isOld(e *warrenv1.VolumeEntry, c *warrenv1.VolumeCopyEntry) bool {
+	var all []*warrenv1.VolumeCopy
+	for _, other := range e.GetCopies() {
+		all = append(all, other.GetCopy())
+	}
+	return c.GetCopy().GetSuperseded() || specs.IsLeftover(c.GetCopy(), slices.Values(all))
+}
+
 // volumeBytes returns the size of all copies together. The size is complete if each node has
 // counted all files.
 func volumeBytes(e *warrenv1.VolumeEntry) (bytes int64, complete bool) {
 	complete = true
 	for _, c := range e.GetCopies() {
-		if !c.GetCopy().GetDeleting() && !c.GetCopy().GetSuperseded() {
+		if !c.GetCopy().GetDeleting() && !isOld(e, c) {
 			bytes += c.GetSizeBytes()
 			complete = complete && c.SizeBytes != nil && !c.GetCounting()
 		}

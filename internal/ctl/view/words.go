@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/ctl/output"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -38,30 +39,25 @@ func lowerFirst(s string) string {
 	return strings.ToLower(s[:1]) + s[1:]
 }
 
-// word turns the name of an enum value into a word: TASK_STATE_RUNNING into running.
-func word(name, prefix string) string {
-	return strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(name, prefix)), "_", "-")
-}
-
 // State returns the state of a task as a word.
-func State(s warrenv1.TaskState) string { return word(s.String(), "TASK_STATE_") }
+func State(s warrenv1.TaskState) string { return texts.Enum(s) }
 
 // Desired returns the desired state of a task as a word.
-func Desired(d warrenv1.DesiredState) string { return word(d.String(), "DESIRED_STATE_") }
+func Desired(d warrenv1.DesiredState) string { return texts.Enum(d) }
 
 // NodeState returns the state of a node as a word.
-func NodeState(s warrenv1.NodeState) string { return word(s.String(), "NODE_STATE_") }
+func NodeState(s warrenv1.NodeState) string { return texts.Enum(s) }
 
 // Availability returns the availability of a node as a word.
 func Availability(a warrenv1.NodeAvailability) string {
 	if a == warrenv1.NodeAvailability_NODE_AVAILABILITY_UNSPECIFIED {
 		a = warrenv1.NodeAvailability_NODE_AVAILABILITY_ACTIVE
 	}
-	return word(a.String(), "NODE_AVAILABILITY_")
+	return texts.Enum(a)
 }
 
 // Object returns the kind of an object as a word.
-func Object(o warrenv1.EventObject) string { return word(o.String(), "EVENT_OBJECT_") }
+func Object(o warrenv1.EventObject) string { return texts.Enum(o) }
 
 func capital(s string) string {
 	if s == "" {

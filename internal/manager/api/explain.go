@@ -5,10 +5,12 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/manager/events"
 	"github.com/cuemby/warren/internal/manager/explain"
 	"github.com/cuemby/warren/internal/manager/refusal"
@@ -18,6 +20,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests/stackops"
 	"github.com/cuemby/warren/internal/manager/requests/volumeops"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
@@ -30,8 +33,10 @@ type explainService struct {
 	store  *state.Store
 	log    *events.Log
 	routes *routeops.Handler
-	kept   func() iter.Seq2[string, *warrenv1.KeptService]                      // see Options.KeptOutput
-	images func(state.Snapshot, *warrenv1.Service, time.Time) []*warrenv1.Cause // see Options.ImageCauses
+	// membership knows which managers are reachable and vote. The state does not contain this.
+	membership requests.Membership
+	kept       func() iter.Seq2[string, *warrenv1.KeptService]                      // see Options.KeptOutput
+	images     func(state.Snapshot, *warrenv1.Service, time.Time) []*warrenv1.Cause // see Options.ImageCauses
 }
 
 var _ warrenv1connect.ExplainServiceHandler = (*explainService)(nil)
@@ -39,8 +44,16 @@ var _ warrenv1connect.ExplainServiceHandler = (*explainService)(nil)
 // Explain implements warrenv1connect.ExplainServiceHandler.
 func (h *explainService) Explain(ctx context.Context, req *warrenv1.ExplainRequest) (*warrenv1.ExplainResponse, error) {
 	s := h.store.Snapshot()
+	if req.GetObject() == warrenv1.EventObject_EVENT_OBJECT_MANAGER {
+		return h.explainManager(s, req.GetRef())
+	}
 	res, err := explainAny(s, req.GetObject(), req.GetRef(), h.log.Remembered())
 	if err != nil && connectError(err).Code() == connect.CodeNotFound {
+		if req.GetObject() == warrenv1.EventObject_EVENT_OBJECT_UNSPECIFIED && !pki.IsStackUser(caller.From(ctx).Role) {
+			if manager, err := h.explainManager(s, req.GetRef()); err == nil {
+				return manager, nil
+			}
+		}
 		if removed, refused := h.explainRemoved(ctx, s, req); removed != nil || refused != nil {
 			return removed, refused
 		}
@@ -52,6 +65,25 @@ func (h *explainService) Explain(ctx context.Context, req *warrenv1.ExplainReque
 		}
 	}
 	return res, err
+}
+
+// explainManager explains the manager with this hostname or id, or whose id starts with ref.
+func (h *explainService) explainManager(s state.Snapshot, ref string) (*warrenv1.ExplainResponse, error) {
+	all, err := h.membership.Managers()
+	if err != nil {
+		return nil, err
+	}
+	found := slices.DeleteFunc(slices.Clone(all), func(m *warrenv1.Manager) bool { return m.GetHostname() != ref })
+	if len(found) == 0 {
+		found = slices.DeleteFunc(all, func(m *warrenv1.Manager) bool { return !strings.HasPrefix(m.GetId(), ref) })
+	}
+	switch len(found) {
+	case 0:
+		return nil, refusal.Errorf(refusal.Missing, "no manager has the name or id %q: list them with `warrenctl manager ls`", ref)
+	case 1:
+		return explain.Manager(s, found[0], h.log.Remembered(), time.Now()), nil
+	}
+	return nil, refusal.Errorf(refusal.Mistake, "manager %q is ambiguous: write its id, which `warrenctl manager ls` shows", ref)
 }
 
 // explainRemoved explains a removed service whose output is kept. If several had the same name, it
@@ -126,10 +158,10 @@ func explainAny(s state.Snapshot, kind warrenv1.EventObject, ref string, events 
 	}
 	switch {
 	case kind != warrenv1.EventObject_EVENT_OBJECT_UNSPECIFIED:
-		return nil, refusal.Invalid(reason.NewProblem("object", "only services, tasks, nodes, schedules, stacks and volumes can be explained: use one of these kinds, or remove it", "object"))
+		return nil, refusal.Invalid(reason.NewProblem("object", "only services, tasks, nodes, schedules, stacks, volumes and managers can be explained: use one of these kinds, or remove it", "object"))
 	case ambiguous != nil:
 		return nil, ambiguous
 	}
-	return nil, refusal.Errorf(refusal.Missing, "no service, task, node, schedule, stack or volume has the name or id %q: "+
+	return nil, refusal.Errorf(refusal.Missing, "no service, task, node, schedule, stack, volume or manager has the name or id %q: "+
 		"list them, for example with `warrenctl service ls` or `warrenctl node ls`", ref)
 }

@@ -163,7 +163,10 @@ func New(o Options) (http.Handler, error) {
 	// A dry run passes the steps above as a call of its own. The planned request then passes these.
 	plans := connect.NewServer(guard(permission.check), permission.ownStacks, validation)
 	register(o, plans, &explainService{})
-	register(o, server, &explainService{store: o.Store, log: o.Events, routes: routesHandler(o), plans: plans, kept: o.KeptOutput, images: o.ImageCauses})
+	register(o, server, &explainService{
+		store: o.Store, log: o.Events, routes: routesHandler(o), membership: o.Membership, plans: plans,
+		kept: o.KeptOutput, images: o.ImageCauses,
+	})
 
 	answer := through(answers, serve(server))
 	// The dashboard has an entrance of its own, because people can sign in there. Its calls then
@@ -274,7 +277,7 @@ func register(o Options, server *connect.Server, explain *explainService) {
 	warrenv1connect.RegisterManagerServiceHandler(server, &managerService{local: o.Local})
 	warrenv1connect.RegisterMembershipServiceHandler(server, &membershipService{authority: o.Authority, membership: o.Membership, users: users, renewed: o.Renewed})
 	warrenv1connect.RegisterUserServiceHandler(server, users)
-	warrenv1connect.RegisterNodeServiceHandler(server, &nodeops.Handler{Store: o.Store, Write: write, Exchange: o.Exchange})
+	warrenv1connect.RegisterNodeServiceHandler(server, &nodeops.Handler{Store: o.Store, Write: write, Exchange: o.Exchange, Held: o.HeldImages})
 	warrenv1connect.RegisterNetworkServiceHandler(server, &networkops.Handler{Store: o.Store, Write: write, Exchange: o.Exchange})
 	warrenv1connect.RegisterSecretServiceHandler(server, &secretops.Handler{Store: o.Store, Write: write, Authority: o.Authority})
 	warrenv1connect.RegisterVolumeServiceHandler(server, &volumeops.Handler{Store: o.Store, Write: write, Exchange: o.Exchange, Backups: o.Backups})

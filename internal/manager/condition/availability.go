@@ -27,16 +27,27 @@ const (
 // service's progress, it passes it as p. The caller must not change the result.
 func (s Judge) own(service *warrenv1.Service, p *warrenv1.ServiceProgress) *warrenv1.Condition {
 	id := service.GetMeta().GetId()
-	if s.known.own[id] == nil {
-		if p == nil {
-			p = progress.Summary(s.Snapshot, service)
-		}
-		s.known.own[id] = s.judgeService(service, p)
+	switch {
+	case s.known.own[id] != nil:
+	case p == nil:
+		s.Progress(service)
+	default:
+		s.known.own[id] = s.judgeService(service, p, progress.WantedSlots(s.Snapshot, service))
 	}
 	return s.known.own[id]
 }
 
-func (s Judge) judgeService(service *warrenv1.Service, p *warrenv1.ServiceProgress) *warrenv1.Condition {
+// Progress returns the progress of a service, without its slots. Lists use it instead of
+// progress.Summary, because it judges the service from the same tasks.
+func (s Judge) Progress(service *warrenv1.Service) *warrenv1.ServiceProgress {
+	p, slots := progress.Summarize(s.Snapshot, service)
+	if id := service.GetMeta().GetId(); s.known.own[id] == nil {
+		s.known.own[id] = s.judgeService(service, p, slots)
+	}
+	return p
+}
+
+func (s Judge) judgeService(service *warrenv1.Service, p *warrenv1.ServiceProgress, slots []slot.Slot) *warrenv1.Condition {
 	changed := service.GetMeta().GetUpdatedAt().AsTime()
 	switch {
 	case service.GetRemoving():
@@ -46,13 +57,15 @@ func (s Judge) judgeService(service *warrenv1.Service, p *warrenv1.ServiceProgre
 		if progress.Completed(s.Snapshot, service) {
 			return s.condition(Completed, ended, nil)
 		}
-		return s.condition(Failed, ended, s.serviceCauses(service, p).listFor(service))
+		c := s.condition(Failed, ended, s.serviceCauses(service, p).listFor(service))
+		c.Stopped = service.GetJob().GetState() == warrenv1.JobState_JOB_STATE_STOPPED
+		return c
 	case p.GetDesired() == 0:
 		return s.withoutTasks(service)
 	case p.GetRunning() == 0 && progress.Completed(s.Snapshot, service):
 		return s.condition(Completed, changed, nil)
 	}
-	v := s.survey(service, p)
+	v := s.surveyOf(service, p, slots)
 	c := s.condition(v.decide())
 	for _, at := range v.wakes {
 		s.validUntil(c, at)
@@ -101,12 +114,17 @@ type survey struct {
 }
 
 func (s Judge) survey(service *warrenv1.Service, p *warrenv1.ServiceProgress) *survey {
+	return s.surveyOf(service, p, progress.WantedSlots(s.Snapshot, service))
+}
+
+func (s Judge) surveyOf(service *warrenv1.Service, p *warrenv1.ServiceProgress, slots []slot.Slot) *survey {
 	v := &survey{Judge: s, service: service, progress: p}
-	for _, in := range progress.WantedSlots(s.Snapshot, service) {
+	for n := range slots {
+		in := &slots[n]
 		if i := slices.IndexFunc(in.Live, v.works); i >= 0 {
-			v.addWorking(&in, in.Live[i])
+			v.addWorking(in, in.Live[i])
 		} else {
-			v.addMissing(&in)
+			v.addMissing(in)
 		}
 	}
 	s.endpointCauses(&v.flaws, service)
@@ -130,11 +148,15 @@ func (v *survey) addWorking(in *slot.Slot, t *warrenv1.Task) {
 	v.available++
 	status := t.GetStatus()
 	v.working = times.Later(v.working, times.Later(status.GetStartedAt().AsTime(), status.GetHealth().GetSince().AsTime()))
+	v.working = times.Later(v.working, workingSince(v.Node(t.GetNodeId()))) // the task may have outlived an outage
 	if until := unstableUntil(t, v.now); until.After(v.now) {
 		c := v.exitedCause(t)
 		c.at = v.failingSince(in).UnixNano()
 		v.flaws.add(c)
 		v.wakes = append(v.wakes, until)
+	}
+	if c, wrong := v.outputCause(t); wrong {
+		v.flaws.add(c)
 	}
 	v.reachCauses(&v.flaws, t)
 	v.dataCauses(&v.flaws, t)
@@ -284,7 +306,7 @@ func (v *survey) decide() (warrenv1.ConditionState, time.Time, []*warrenv1.Cause
 	case len(v.flaws) > 0:
 		why := v.flaws.listFor(service)
 		return Degraded, time.Unix(0, v.flaws[0].at), why
-	case p.GetConverged(), v.ends() && v.available > 0:
+	case p.GetConverged() && v.available >= int(p.GetDesired()), v.ends() && v.available > 0:
 		return Working, v.working, nil
 	}
 	changed := service.GetMeta().GetUpdatedAt()

@@ -3,7 +3,6 @@ package condition
 import (
 	"cmp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/cuemby/warren/internal/specs"
@@ -31,6 +30,7 @@ const (
 	rolloutHeld                 // the rollout is paused, or waits to be promoted
 	surroundings                // problems with ports and addresses of the service
 	inProgress                  // nothing is wrong: the work is still in progress
+	recovered                   // the program has failed a moment ago, and works again
 	rolledBack                  // an update has failed, and its rollback is complete
 	pastFailure                 // why this update has failed
 	completed                   // nothing is wrong: the program has ended, as its policy allows
@@ -109,7 +109,7 @@ func (all causes) list() []*warrenv1.Cause {
 		case n == 1:
 			message = c.objects[0] + ": " + message
 		case n > 1:
-			message = strconv.Itoa(n) + " " + c.noun + "s: " + message
+			message = subject(texts.Plural(n, c.noun), message) + message
 		}
 		listed = append(listed, &warrenv1.Cause{
 			Message: texts.ShortDigests(message), Remedy: shortDigestsInText(c.remedy),
@@ -117,6 +117,18 @@ func (all causes) list() []*warrenv1.Cause {
 		})
 	}
 	return listed
+}
+
+// subject returns the words before the message of a cause that several objects have, such as "2 tasks".
+// The message is written for one object, so it may begin with a verb in the singular.
+func subject(objects, message string) string {
+	switch first, _, _ := strings.Cut(message, " "); strings.TrimSuffix(first, ",") {
+	case "is", "was", "has", "waits", "stays", "runs", "uses", "must", "became":
+		return "each of " + objects + " "
+	case "its":
+		return "each of " + objects + ": "
+	}
+	return objects + ": "
 }
 
 // listFor is like list, but considers that the service may belong to a stack: the next deploy of the

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -14,7 +12,11 @@ import (
 // it as p, and otherwise nil.
 func (s Judge) OfService(service *warrenv1.Service, p *warrenv1.ServiceProgress) *warrenv1.Condition {
 	s.own(service, p)
-	c := proto.CloneOf(s.withDependencies(service))
+	of := s.withDependencies(service)
+	c := &warrenv1.Condition{ // a copy that the caller may change; proto.Clone is too slow for lists
+		State: of.GetState(), Reason: of.GetReason(), Remedy: of.GetRemedy(), Since: of.GetSince(),
+		ValidUntil: of.GetValidUntil(), Stopped: of.GetStopped(),
+	}
 	if c.GetState() == Down || c.GetState() == Failed {
 		affect(c, s.affectedServices(slices.DeleteFunc(s.dependents(service), s.downByItself)))
 	}
@@ -42,7 +44,9 @@ func (s Judge) withDependencies(service *warrenv1.Service) *warrenv1.Condition {
 
 func (s Judge) dependencyCause(root *warrenv1.Service) cause {
 	name, verb := root.GetSpec().GetName(), "is down"
-	if s.own(root, nil).GetState() == Failed {
+	if c := s.own(root, nil); c.GetStopped() {
+		verb = "was stopped"
+	} else if c.GetState() == Failed {
 		verb = "has failed"
 	}
 	return cause{

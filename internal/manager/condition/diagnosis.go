@@ -11,6 +11,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -69,12 +70,40 @@ func (s Judge) diagnose(t *warrenv1.Task) (c cause, wrong bool) {
 	return c, true
 }
 
+// runningCauses adds the problems that a task can have although its program runs.
+func (s Judge) runningCauses(all *causes, t *warrenv1.Task) {
+	if c, wrong := s.outputCause(t); wrong {
+		all.add(c)
+	}
+	if c, down := s.runtimeDown(t); down && slot.Running(t) {
+		all.add(c)
+	}
+	s.reachCauses(all, t)
+	s.dataCauses(all, t)
+	s.storageCauses(all, t)
+}
+
+// restartedCause reports whether a task works, but has failed within loopTime. If so, it also returns why.
+func (s Judge) restartedCause(t *warrenv1.Task) (c cause, is bool) {
+	last := lastExit(t)
+	if last == nil || s.now.Sub(last.GetAt().AsTime()) >= loopTime || t.GetStatus().GetExit().GetCode() == 0 && killedAsUnhealthy(t) == nil {
+		return c, false
+	}
+	if _, wrong := s.diagnose(t); wrong {
+		return c, false
+	}
+	c = s.exitedCause(t)
+	c.rank, c.message = recovered, "runs again, but failed at "+s.Time(last.GetAt())+": "+c.message
+	return c, true
+}
+
 // outputCause returns why the log driver of a task cannot send the output, and whether this is so.
 func (s Judge) outputCause(t *warrenv1.Task) (c cause, wrong bool) {
 	if t.GetStatus().GetLogError() == "" {
 		return c, false
 	}
 	c = s.newCause(t)
+	c.at = t.GetMeta().GetUpdatedAt().AsTime().UnixNano() // the problem is not as old as the task
 	c.rank, c.key, c.message = surroundings, "log driver", t.GetStatus().GetLogError()
 	c.remedy = fmt.Sprintf("check that the receiver runs and that node %s can reach it, or correct the options: `warrenctl service update %s --log-opt KEY=VALUE`; meanwhile, `warrenctl logs %[2]s` shows the output", s.NodeName(t.GetNodeId()), t.GetServiceName())
 	return c, true
@@ -166,7 +195,7 @@ func (s Judge) startingCause(t *warrenv1.Task) cause {
 		return s.heldCause(t)
 	}
 	c.rank, c.key = inProgress, status.GetState().String()
-	c.message = "is " + word(status.GetState().String(), "TASK_STATE_") + reasonSuffix(status.GetMessage())
+	c.message = "is " + texts.Enum(status.GetState()) + reasonSuffix(status.GetMessage())
 	return c
 }
 

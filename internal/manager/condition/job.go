@@ -11,9 +11,9 @@ import (
 
 // wantedOfJob returns what a job should do.
 func wantedOfJob(job *warrenv1.Service, p *warrenv1.ServiceProgress) string {
-	where := plural(int(p.GetDesired()), "completed task")
+	where := texts.Plural(int(p.GetDesired()), "completed task")
 	if specs.IsGlobal(job.GetSpec()) {
-		where = "a completed task on each of " + plural(int(p.GetDesired()), "node")
+		where = "a completed task on each of " + texts.Plural(int(p.GetDesired()), "node")
 	}
 	return fmt.Sprintf("%s of %s, run %d", where, texts.ShortDigests(job.GetSpec().GetTask().GetContainer().GetImage()), job.GetRevision())
 }
@@ -24,12 +24,12 @@ func actualOfJob(job *warrenv1.Service, p *warrenv1.ServiceProgress) string {
 	if run.GetRevision() != job.GetRevision() {
 		run = nil
 	}
-	text := fmt.Sprintf("%s, %d complete, %d running", word(max(run.GetState(), warrenv1.JobState_JOB_STATE_RUNNING).String(), "JOB_STATE_"), run.GetCompleted(), p.GetRunning())
+	text := fmt.Sprintf("%s, %d complete, %d running", texts.Enum(max(run.GetState(), warrenv1.JobState_JOB_STATE_RUNNING)), run.GetCompleted(), p.GetRunning())
 	if run.GetFailed() > 0 {
 		text += fmt.Sprintf(", %d failed", run.GetFailed())
 	}
 	if run.GetInterrupted() > 0 {
-		text += ", " + plural(int(run.GetInterrupted()), "interruption")
+		text += ", " + texts.Plural(int(run.GetInterrupted()), "interruption")
 	}
 	return text
 }

@@ -5,13 +5,35 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // OfManager returns the condition of a manager. Only the leader knows which managers are reachable,
 // so the result comes from what the leader has stored.
 func (s Judge) OfManager(m *warrenv1.Manager) *warrenv1.Condition {
-	var all causes
+	return s.fromCauses(s.managerCauses(m), time.Time{})
+}
+
+// ExplainManager explains what is wrong with a manager.
+func (s Judge) ExplainManager(m *warrenv1.Manager) *warrenv1.ExplainResponse {
+	actual := "follower"
+	switch {
+	case m.GetLeader():
+		actual = "leader"
+	case !m.GetReachable():
+		actual = "unreachable"
+	case !m.GetVoter():
+		actual = "has no vote yet"
+	}
+	return &warrenv1.ExplainResponse{
+		Object: warrenv1.EventObject_EVENT_OBJECT_MANAGER, Id: m.GetId(), Name: cmp.Or(m.GetHostname(), m.GetId()),
+		Wanted: "reachable, votes and stores the cluster's state", Actual: actual + texts.WithPrefix(", at ", m.GetAddr()),
+		Causes: s.managerCauses(m).list(), Condition: s.OfManager(m),
+	}
+}
+
+func (s Judge) managerCauses(m *warrenv1.Manager) (all causes) {
 	member := s.Member(m.GetId())
 	name := cmp.Or(member.GetHostname(), m.GetId())
 	disk := cmp.Or(m.GetDisk(), member.GetDisk()) // a manager that cannot write cannot store its report
@@ -32,14 +54,14 @@ func (s Judge) OfManager(m *warrenv1.Manager) *warrenv1.Condition {
 	case !m.GetVoter():
 		all.add(cause{rank: inProgress, state: Changing, message: "is catching up with the state, and has no vote yet"})
 	}
-	return s.fromCauses(all, time.Time{})
+	return all
 }
 
 // DescribeManagerDisk returns the problem of a manager's disk, and the remedy.
 func DescribeManagerDisk(manager string, disk *warrenv1.ManagerDisk) (message, remedy string) {
 	its := "the disk of " + disk.GetPath()
-	remedy = "free space on " + manager + ": `warrenctl system df` shows what Warren uses, " +
-		"and `warrenctl system prune` and `warrenctl volume rm` still work"
+	remedy = "free space on " + manager + ": `warrenctl system df --disks` shows what uses the disk; " +
+		"commands that free space, such as `warrenctl volume rm`, still work"
 	switch disk.GetState() {
 	case warrenv1.ManagerDiskState_MANAGER_DISK_STATE_FULL:
 		return its + " is full, and the manager writes to its reserve", remedy

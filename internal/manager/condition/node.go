@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/texts"
+	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -25,11 +28,16 @@ func (s Judge) ExplainNode(n *warrenv1.Node) *warrenv1.ExplainResponse {
 
 // OfNode returns the condition of a node. The problems of single tasks do not count.
 func (s Judge) OfNode(n *warrenv1.Node) *warrenv1.Condition {
-	c := s.fromCauses(s.machineCauses(n), n.GetStatus().GetSince().AsTime())
+	c := s.fromCauses(s.machineCauses(n), workingSince(n))
 	if specs.IsProblem(c.GetState()) {
 		affect(c, s.affectedByNode(n))
 	}
 	return c
+}
+
+// workingSince returns since when a node that has no problem is connected and without faults.
+func workingSince(n *warrenv1.Node) time.Time {
+	return times.Later(n.GetStatus().GetSince().AsTime(), n.GetStatus().GetFaultEndedAt().AsTime())
 }
 
 // affectedByNode returns the volumes with data on a node, the services that have or have just lost a
@@ -80,7 +88,7 @@ func (s Judge) actualOfNode(n *warrenv1.Node) string {
 			tasks++
 		}
 	}
-	return word(n.GetStatus().GetState().String(), "NODE_STATE_") + s.since(n.GetStatus().GetSince()) + ", " + plural(tasks, "task")
+	return texts.Enum(n.GetStatus().GetState()) + s.since(n.GetStatus().GetSince()) + ", " + texts.Plural(tasks, "task")
 }
 
 // nodeCauses returns the problems of a node, and those of its tasks that it may have caused.
@@ -101,7 +109,7 @@ func (s Judge) machineCauses(n *warrenv1.Node) causes {
 	switch status.GetState() {
 	case warrenv1.NodeState_NODE_STATE_DOWN:
 		all.add(cause{
-			rank: nodeDown, state: Down, at: since, message: "is down" + s.since(status.GetSince()) + reasonSuffix(status.GetMessage()),
+			rank: nodeDown, state: Down, at: since, message: "has not answered" + s.since(status.GetSince()) + reasonSuffix(status.GetMessage()),
 			remedy: fmt.Sprintf("start the machine and its warren-agent, and see that it reaches a manager; %s", s.removal(n)),
 		})
 	case warrenv1.NodeState_NODE_STATE_UNKNOWN, warrenv1.NodeState_NODE_STATE_DISCONNECTED:
@@ -131,11 +139,17 @@ func (s Judge) machineCauses(n *warrenv1.Node) causes {
 			remedy: "on the copy, run `warrenctl cluster leave --agent` and then `warrenctl cluster join`, which makes it a node of its own; or switch it off",
 		})
 	}
-	s.faultCauses(&all, n)
+	if isDown(n) {
+		return all // its last report is outdated
+	}
+	for _, f := range status.GetFaults() {
+		all.add(s.faultCause(n, f))
+	}
 	if problem := n.GetNetwork().GetProblem(); problem != "" {
 		all.add(cause{rank: surroundings, state: Degraded, key: "subnet", message: "has no subnet of the overlay: " + problem})
 	}
-	if status.GetOverlay().GetState() == warrenv1.OverlayState_OVERLAY_STATE_FAILED {
+	if status.GetOverlay().GetState() == warrenv1.OverlayState_OVERLAY_STATE_FAILED &&
+		status.GetState() == warrenv1.NodeState_NODE_STATE_READY { // the overlay also fails when a machine goes down
 		all.add(cause{rank: surroundings, state: Degraded, key: "overlay", message: "its overlay has failed" + reasonSuffix(firstLine(status.GetOverlay().GetError()))})
 	}
 	if c, is := s.firewallCause(n); is {

@@ -1,6 +1,7 @@
 package condition
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -130,9 +132,9 @@ func probeFlag(h *warrenv1.HealthCheck) string {
 }
 
 const (
-	activate      = "let a node accept tasks again: `warrenctl node activate NODE`"
+	activate      = "let a node accept tasks again: `warrenctl node activate {node}`"
 	startEmpty    = "start on another node with an empty volume: `warrenctl service update {service} --on-node-loss replace`"
-	lookAtOverlay = "find out why the overlay of the node does not work: `warrenctl node describe NODE`"
+	lookAtOverlay = "find out why the overlay of the node does not work: `warrenctl node describe {node}`"
 	// This remedy is for a service whose spec names no platforms. In this case, only the image
 	// limits the platforms.
 	buildForNodes = "build the image for the platform of the nodes, or add a node of the image's platform; if the nodes can run the image anyway: `warrenctl service update {service} --platform PLATFORM`"
@@ -146,7 +148,6 @@ var placementRemedies = map[warrenv1.NodeFilter]string{
 	warrenv1.NodeFilter_NODE_FILTER_DRAINED:       activate,
 	warrenv1.NodeFilter_NODE_FILTER_PLATFORM:      "add a node of this platform, or allow another platform",
 	warrenv1.NodeFilter_NODE_FILTER_AGENT_VERSION: "upgrade warren-agent on the nodes: `warrenctl node ls` shows their versions",
-	warrenv1.NodeFilter_NODE_FILTER_CONSTRAINT:    "give a node the label that the constraint requires: `warrenctl node update NODE --label-add KEY=VALUE`; or change the constraint: `warrenctl service update {service} --constraint-rm CONSTRAINT`",
 	warrenv1.NodeFilter_NODE_FILTER_SUBNET:        lookAtOverlay,
 	warrenv1.NodeFilter_NODE_FILTER_OVERLAY:       lookAtOverlay,
 	warrenv1.NodeFilter_NODE_FILTER_PORT:          "add a node or scale the service down, because only one task on each node can use the port; or publish another port: `warrenctl service update {service} --publish-add PORT:TARGET`",
@@ -191,18 +192,15 @@ func (s Judge) placementRemedy(t *warrenv1.Task, why *warrenv1.Reason) string {
 	}
 	add := func(filters []warrenv1.NodeFilter) {
 		for _, f := range filters {
-			refused := slices.ContainsFunc(p.GetRefused(), func(r *warrenv1.RefusedNodes) bool { return r.GetFilter() == f })
-			text := placementRemedies[f]
-			if f == warrenv1.NodeFilter_NODE_FILTER_PLATFORM && len(s.Service(t.GetServiceId()).GetSpec().GetPlacement().GetPlatforms()) == 0 {
-				text = buildForNodes
-			}
-			if refused && !slices.Contains(found, text) {
-				found = append(found, text)
+			if i := slices.IndexFunc(p.GetRefused(), func(r *warrenv1.RefusedNodes) bool { return r.GetFilter() == f }); i >= 0 {
+				if text := s.filterRemedy(t, p.GetRefused()[i]); !slices.Contains(found, text) {
+					found = append(found, text)
+				}
 			}
 		}
 	}
 	add(roomFilters)
-	if s.admittedIfOpen(t) {
+	if len(s.closedNodes(t)) > 0 {
 		add(closedFilters)
 	}
 	add(ruleFilters)
@@ -210,6 +208,41 @@ func (s Judge) placementRemedy(t *warrenv1.Task, why *warrenv1.Reason) string {
 		add(closedFilters)
 	}
 	return strings.ReplaceAll(strings.Join(found[:min(len(found), maxPlacementRemedies)], "; or "), "{service}", t.GetServiceName())
+}
+
+// filterRemedy returns what a user can do so that one of the nodes fits that a filter has refused.
+func (s Judge) filterRemedy(t *warrenv1.Task, r *warrenv1.RefusedNodes) string {
+	text, node := placementRemedies[r.GetFilter()], cmp.Or(r.GetNode(), "NODE")
+	switch f := r.GetFilter(); {
+	case f == warrenv1.NodeFilter_NODE_FILTER_CONSTRAINT:
+		return s.constraintRemedy(strings.Join(r.GetValues(), ""))
+	case f == warrenv1.NodeFilter_NODE_FILTER_PLATFORM && len(s.Service(t.GetServiceId()).GetSpec().GetPlacement().GetPlatforms()) == 0:
+		return buildForNodes
+	case text == activate:
+		closed := s.closedNodes(t)
+		inactive := func(n *warrenv1.Node) bool {
+			return n.GetSpec().GetAvailability() > warrenv1.NodeAvailability_NODE_AVAILABILITY_ACTIVE
+		}
+		if i := slices.IndexFunc(closed, inactive); i >= 0 {
+			node = s.NodeName(closed[i].GetMeta().GetId())
+		}
+	}
+	return strings.ReplaceAll(text, "{node}", node)
+}
+
+// constraintRemedy returns what a user can do about nodes that do not meet a constraint.
+func (s Judge) constraintRemedy(constraint string) string {
+	text := "remove the constraint: `warrenctl service update {service} --constraint-rm " + texts.ShellWord(constraint) + "`"
+	rules, err := placement.Compile(&warrenv1.Placement{Constraints: []string{constraint}})
+	if err != nil || len(rules.Constraints()) == 0 {
+		return text
+	}
+	// If a node meets the constraint, the constraint is no mistake. But more nodes can get a label.
+	remedy := rules.Constraints()[0].Remedy()
+	if remedy == "" || !strings.Contains(constraint, ".labels.") && slices.ContainsFunc(slices.Collect(s.Nodes()), rules.Admits) {
+		return text
+	}
+	return remedy + "; or " + text
 }
 
 // volumeRemedy returns what a user can do if a task must wait because of the data of its volumes. ok is
@@ -238,21 +271,16 @@ func (s Judge) volumeRemedy(t *warrenv1.Task, p *warrenv1.PlacementReason) (text
 	case placementRemedies[r.GetFilter()] == activate:
 		return fmt.Sprintf("let the node accept tasks again: `warrenctl node activate %s`; or %s", p.GetNode(), move), true
 	}
-	return placementRemedies[r.GetFilter()] + "; or " + move, true
+	return s.filterRemedy(t, r) + "; or " + move, true
 }
 
-// admittedIfOpen reports whether the placement of a task's service allows at least one of the nodes
-// that accept no tasks now.
-func (s Judge) admittedIfOpen(t *warrenv1.Task) bool {
+// closedNodes returns the nodes that the placement of a task's service allows, but that accept no tasks
+// now.
+func (s Judge) closedNodes(t *warrenv1.Task) []*warrenv1.Node {
 	rules, err := placement.Compile(s.Service(t.GetServiceId()).GetSpec().GetPlacement())
 	if err != nil {
-		return false
+		return nil
 	}
 	rules = rules.ForImage(s.Revision(t.GetServiceId(), t.GetRevision()).GetImagePlatforms())
-	for n := range s.Nodes() {
-		if !placement.Open(n) && rules.Admits(n) {
-			return true
-		}
-	}
-	return false
+	return slices.DeleteFunc(slices.Collect(s.Nodes()), func(n *warrenv1.Node) bool { return placement.Open(n) || !rules.Admits(n) })
 }

@@ -34,9 +34,9 @@ func wantedOf(service *warrenv1.Service, p *warrenv1.ServiceProgress) string {
 	if specs.IsJob(service.GetSpec()) {
 		return wantedOfJob(service, p)
 	}
-	where := plural(int(p.GetDesired()), "replica")
+	where := texts.Plural(int(p.GetDesired()), "replica")
 	if specs.IsGlobal(service.GetSpec()) {
-		where = "a task on each of " + plural(int(p.GetDesired()), "node")
+		where = "a task on each of " + texts.Plural(int(p.GetDesired()), "node")
 	}
 	return fmt.Sprintf("%s of %s, revision %d", where, texts.ShortDigests(service.GetSpec().GetTask().GetContainer().GetImage()), service.GetRevision())
 }
@@ -80,9 +80,9 @@ func (s Judge) left(slots []slot.Slot) string {
 	names := slices.Sorted(maps.Keys(nodes))
 	text := strings.Join(names[:min(most, len(names))], ", ")
 	if others := len(names) - most; others > 0 {
-		text += " and " + plural(others, "other node")
+		text += " and " + texts.Plural(others, "other node")
 	}
-	return fmt.Sprintf("%s not deleted yet on %s", plural(tasks, "task"), text)
+	return fmt.Sprintf("%s not deleted yet on %s", texts.Plural(tasks, "task"), text)
 }
 
 // serviceCauses returns why a service is not as desired.
@@ -106,11 +106,10 @@ func (s Judge) serviceCauses(service *warrenv1.Service, p *warrenv1.ServiceProgr
 	s.rolloutCauses(&all, service, p.GetRunsToEnd())
 	for i := range slots {
 		for _, t := range slots[i].Live {
-			if c, wrong := s.outputCause(t); wrong {
+			s.runningCauses(&all, t)
+			if c, is := s.restartedCause(t); is && !pausedByFailure(service) {
 				all.add(c)
 			}
-			s.reachCauses(&all, t)
-			s.dataCauses(&all, t)
 		}
 	}
 	if root := s.BrokenDependency(service); root != nil && !specs.AwaitsDependencies(service) {
@@ -313,6 +312,7 @@ func (s Judge) addStuckTask(all *causes, live []*warrenv1.Task, next *warrenv1.T
 // rolloutCauses adds the reason why the service's rollout does not continue, or why the service was
 // rolled back.
 func (s Judge) rolloutCauses(all *causes, service *warrenv1.Service, runsToEnd bool) {
+	s.faultWait(all, service)
 	if c, waits := s.waitCause(service); waits {
 		all.add(c)
 		return
@@ -321,15 +321,16 @@ func (s Judge) rolloutCauses(all *causes, service *warrenv1.Service, runsToEnd b
 	about := cause{rank: rolloutHeld, at: r.GetSince().AsTime().UnixNano()}
 	why := reasonSuffix(reason.Text(reason.OfRollout(r)))
 	orRollBack := fmt.Sprintf("; or roll back: `warrenctl service abort %s`", name)
-	if r.GetRollback() { // the rollout is already a rollback
-		orRollBack = ""
+	kind := "rollout"
+	if r.GetRollback() {
+		kind, orRollBack = "rollback", ""
 	}
 	switch {
 	case r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_PAUSED && service.GetOrders().GetPaused():
 		about.message = fmt.Sprintf("the rollout to revision %d is paused%s%s", r.GetTo(), s.since(r.GetSince()), by(service.GetOrders().GetBy()))
 		about.remedy = fmt.Sprintf("resume it: `warrenctl service resume %s`%s", name, orRollBack)
 	case r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_PAUSED:
-		about.message = fmt.Sprintf("the rollout to revision %d is paused%s%s", r.GetTo(), s.since(r.GetSince()), why)
+		about.message = fmt.Sprintf("the %s to revision %d is paused%s%s", kind, r.GetTo(), s.since(r.GetSince()), why)
 		about.remedy = fmt.Sprintf("correct the service: `warrenctl service update %s`%s; or continue anyway: `warrenctl service resume %s`", name, orRollBack, name)
 		about.remedy = cmp.Or(s.failureRemedy(service, runsToEnd), about.remedy)
 	case r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_WAITING:

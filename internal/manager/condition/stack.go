@@ -45,7 +45,7 @@ func (s Judge) ExplainStack(stack *warrenv1.Stack) *warrenv1.ExplainResponse {
 	name, services := stack.GetMeta().GetId(), s.servicesOf(stack)
 	res := &warrenv1.ExplainResponse{
 		Object: warrenv1.EventObject_EVENT_OBJECT_STACK, Id: name, Name: name, Condition: s.OfStack(stack),
-		Wanted: fmt.Sprintf("%s, deploy %d", plural(len(services), "service"), stack.GetDeploy()),
+		Wanted: fmt.Sprintf("%s, deploy %d", texts.Plural(len(services), "service"), stack.GetDeploy()),
 	}
 	slices.SortStableFunc(services, func(a, b *warrenv1.Service) int { return s.compare(b, a) })
 	for _, service := range services {
@@ -60,10 +60,11 @@ func (s Judge) ExplainStack(stack *warrenv1.Stack) *warrenv1.ExplainResponse {
 	return res
 }
 
-// servicesOf returns the services of a stack, without the runs of its schedules.
+// servicesOf returns the services of a stack, without the runs of its schedules and the jobs that users
+// have stopped.
 func (s Judge) servicesOf(stack *warrenv1.Stack) []*warrenv1.Service {
 	return slices.DeleteFunc(slices.Clone(s.indexes().stacks[stack.GetMeta().GetId()]), func(service *warrenv1.Service) bool {
-		return service.GetSpec().GetLabels()[specs.ScheduleLabel] != ""
+		return service.GetSpec().GetLabels()[specs.ScheduleLabel] != "" || s.own(service, nil).GetStopped()
 	})
 }
 

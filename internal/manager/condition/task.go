@@ -37,7 +37,7 @@ func (s Judge) actualOfTask(t *warrenv1.Task) string {
 	if slot.OnDownNode(s.Snapshot, t) {
 		return "unknown, because node " + s.NodeName(t.GetNodeId()) + " is down"
 	}
-	text := word(status.GetState().String(), "TASK_STATE_")
+	text := texts.Enum(status.GetState())
 	if t.GetNodeId() != "" {
 		text += " on node " + s.NodeName(t.GetNodeId())
 	}
@@ -46,7 +46,7 @@ func (s Judge) actualOfTask(t *warrenv1.Task) string {
 		text += fmt.Sprintf(", attempt %d", status.GetAttempt())
 	}
 	if health := status.GetHealth().GetState(); health != warrenv1.HealthState_HEALTH_STATE_UNSPECIFIED && slot.Running(t) {
-		text += ", health: " + word(health.String(), "HEALTH_STATE_")
+		text += ", health: " + texts.Enum(health)
 	}
 	switch closed := status.GetClosedPorts(); {
 	case slot.Running(t) && !slot.Serving(t):
@@ -72,6 +72,9 @@ func (s Judge) taskCauses(t *warrenv1.Task) causes {
 		add(s.unwanted(t))
 	}
 	if c, wrong := s.outputCause(t); wrong {
+		add(c)
+	}
+	if c, down := s.runtimeDown(t); down && slot.Running(t) {
 		add(c)
 	}
 	if lifecycle.Wanted(t) && t.GetDisplaced() {
@@ -118,7 +121,7 @@ func (s Judge) unwanted(t *warrenv1.Task) cause {
 	}
 	if len(in.Live) > 0 && in.Live[0] != t {
 		c.message += fmt.Sprintf("; it is replaced by task %s, %s on node %s", in.Live[0].GetMeta().GetId(),
-			word(in.Live[0].GetStatus().GetState().String(), "TASK_STATE_"), s.NodeName(in.Live[0].GetNodeId()))
+			texts.Enum(in.Live[0].GetStatus().GetState()), s.NodeName(in.Live[0].GetNodeId()))
 	}
 	return c
 }

@@ -26,7 +26,7 @@ func (s Judge) ExplainVolume(volume *warrenv1.Volume) *warrenv1.ExplainResponse 
 	name := volume.GetSpec().GetName()
 	var nodes []string
 	for c := range s.VolumeCopies(volume.GetMeta().GetId()) {
-		if state.Usable(c) {
+		if state.Usable(c) && !specs.IsLeftover(c, s.VolumeCopies(volume.GetMeta().GetId())) {
 			nodes = append(nodes, s.NodeName(c.GetNodeId()))
 		}
 	}
@@ -54,11 +54,10 @@ func (s Judge) volumeCauses(volume *warrenv1.Volume) (all causes, users []*warre
 		case c.GetDeleting():
 			continue
 		case c.GetSuperseded():
-			at := "--node " + s.NodeName(c.GetNodeId()) + " " + c.GetVolumeName()
-			all.add(cause{
-				rank: surroundings, message: "node " + s.NodeName(c.GetNodeId()) + " keeps the copy that a restore has replaced",
-				remedy: "to rescue its last changes, save it: `warrenctl volume backup " + at + " FILE`; then delete it: `warrenctl volume rm " + at + "`",
-			})
+			all.add(s.oldCopyCause(c, "keeps the copy that a restore has replaced"))
+			continue
+		case specs.IsLeftover(c, s.VolumeCopies(volume.GetMeta().GetId())):
+			all.add(s.oldCopyCause(c, "has brought another copy when it joined the cluster, which no task uses"))
 			continue
 		case isDown(s.Node(c.GetNodeId())):
 			away = append(away, c)
@@ -96,6 +95,15 @@ func (s Judge) volumeCauses(volume *warrenv1.Volume) (all causes, users []*warre
 		}
 	}
 	return all, users
+}
+
+// oldCopyCause returns the cause for a copy with outdated data. `what` says what its node has.
+func (s Judge) oldCopyCause(c *warrenv1.VolumeCopy, what string) cause {
+	at := "--node " + s.NodeName(c.GetNodeId()) + " " + c.GetVolumeName()
+	return cause{
+		rank: surroundings, message: "node " + s.NodeName(c.GetNodeId()) + " " + what,
+		remedy: "to rescue its last changes, save it: `warrenctl volume backup " + at + " FILE`; then delete it: `warrenctl volume rm " + at + "`",
+	}
 }
 
 // usersOf returns the services whose slots use a copy. Services that were removed are nil.

@@ -2,7 +2,6 @@ package condition
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
 	"time"
 
@@ -32,7 +31,7 @@ func (s Judge) Time(t *timestamppb.Timestamp) string {
 	if when.Format(time.DateOnly) == s.now.UTC().Format(time.DateOnly) {
 		return when.Format("15:04:05 UTC")
 	}
-	return when.Format("2006-01-02 15:04:05 UTC")
+	return texts.Time(when)
 }
 
 // since(time) returns " since TIME", or an empty string if the time is unknown.
@@ -41,18 +40,6 @@ func (s Judge) since(t *timestamppb.Timestamp) string {
 		return ""
 	}
 	return " since " + s.Time(t)
-}
-
-// word converts the name of an enum value to a word, such as TASK_STATE_RUNNING to running.
-func word(value, prefix string) string {
-	return strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(value, prefix)), "_", "-")
-}
-
-func plural(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // firstLine returns the first line of a text, without empty lines before it.
@@ -93,6 +80,9 @@ func by(who string) string {
 
 // shortDigestsInText shortens the digests in a remedy, except those in its commands, which need them.
 func shortDigestsInText(remedy string) string {
+	if !strings.Contains(remedy, "sha256:") {
+		return remedy
+	}
 	parts := strings.Split(remedy, "`")
 	for i := 0; i < len(parts); i += 2 {
 		parts[i] = texts.ShortDigests(parts[i])

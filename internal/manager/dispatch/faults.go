@@ -53,6 +53,14 @@ func replaceFaults(known, found []*warrenv1.NodeFault, now time.Time, kinds ...w
 	return all
 }
 
+// setFaults stores the faults of a node, and the time if one has ended.
+func setFaults(status *warrenv1.NodeStatus, faults []*warrenv1.NodeFault, now time.Time) {
+	if slices.ContainsFunc(status.GetFaults(), func(f *warrenv1.NodeFault) bool { return specs.SameFault(faults, f) == nil }) {
+		status.FaultEndedAt = timestamppb.New(now)
+	}
+	status.Faults = faults
+}
+
 func equalFaults(a, b []*warrenv1.NodeFault) bool {
 	return slices.EqualFunc(a, b, func(a, b *warrenv1.NodeFault) bool { return proto.Equal(a, b) })
 }
@@ -125,7 +133,7 @@ func (l *leadership) decideFaults(reach *reachJudge, now time.Time) (transaction
 		faults := replaceFaults(known, []*warrenv1.NodeFault{overlays[node], clock}, now, specs.OverlayFault, specs.ClockFault)
 		if !equalFaults(faults, known) {
 			transaction := state.New(now)
-			state.Update(transaction, n, func(n *warrenv1.Node) { n.Status.Faults = faults })
+			state.Update(transaction, n, func(n *warrenv1.Node) { setFaults(n.Status, faults, now) })
 			transactions = append(transactions, transaction)
 		}
 	}

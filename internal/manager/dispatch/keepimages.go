@@ -153,7 +153,11 @@ func (d *Dispatcher) ImageCauses(s state.Snapshot, service *warrenv1.Service, no
 		Remedy:  "run `warrenctl network check`: another node should get a copy within minutes",
 	}
 	if single.Reason != nil {
-		cause.Remedy = fmt.Sprintf("node %s cannot keep a copy: %s", s.Hostname(single.Other), reason.Text(single.Reason))
+		other := s.Hostname(single.Other)
+		cause.Message += fmt.Sprintf("; node %s cannot keep a copy: %s", other, reason.Text(single.Reason))
+		if single.Reason.GetCode() == warrenv1.ReasonCode_REASON_CODE_DISK_FULL {
+			cause.Remedy = fmt.Sprintf("free space on node %s: `warrenctl system df --disks --node %[1]s` shows what uses it", other)
+		}
 	}
 	return []*warrenv1.Cause{cause}
 }

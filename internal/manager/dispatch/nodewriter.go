@@ -306,7 +306,8 @@ func decideNode(s state.Snapshot, id string, e *nodeUpdate, now time.Time) *stat
 		if n.Status == nil {
 			n.Status = &warrenv1.NodeStatus{}
 		}
-		n.Status.Received, n.Status.Faults = received, faults
+		n.Status.Received = received
+		setFaults(n.Status, faults, now)
 		if e.addr != "" {
 			n.Status.Addr = e.addr
 			if e.addr == n.Status.GetCopy().GetAddr() {
@@ -319,6 +320,9 @@ func decideNode(s state.Snapshot, id string, e *nodeUpdate, now time.Time) *stat
 		e.applyTo(n.Status)
 		if e.overlay != nil {
 			n.Status.Overlay = refuseDuplicateKey(s, id, e.overlay)
+		} else if o := n.Status.GetOverlay(); ready && !was && o.GetState() == warrenv1.OverlayState_OVERLAY_STATE_FAILED &&
+			node.GetStatus().GetState() == warrenv1.NodeState_NODE_STATE_DOWN {
+			o.State, o.Error = warrenv1.OverlayState_OVERLAY_STATE_UNSPECIFIED, "" // probably from before a reboot; a new report follows
 		}
 		if ready && was {
 			return

@@ -51,6 +51,12 @@ func Volume(at state.Snapshot, volume *warrenv1.Volume, events []*warrenv1.Event
 	return s.withEvents(s.ExplainVolume(volume), volume.GetMeta())
 }
 
+// Manager explains what is wrong with a manager, and lists what happened to it.
+func Manager(at state.Snapshot, m *warrenv1.Manager, events []*warrenv1.Event, now time.Time) *warrenv1.ExplainResponse {
+	s := sources{condition.New(at, now), events}
+	return s.withEvents(s.ExplainManager(m), &warrenv1.Meta{Id: m.GetId()})
+}
+
 // withEvents adds the events of the explained object as its history.
 func (s sources) withEvents(res *warrenv1.ExplainResponse, meta *warrenv1.Meta) *warrenv1.ExplainResponse {
 	h := s.history()

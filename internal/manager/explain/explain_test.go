@@ -58,7 +58,11 @@ func says(message string) func(*warrenv1.Task) {
 func waits(message string, filters ...warrenv1.NodeFilter) func(*warrenv1.Task) {
 	p := &warrenv1.PlacementReason{Nodes: uint32(len(filters))}
 	for _, filter := range filters {
-		p.Refused = append(p.Refused, &warrenv1.RefusedNodes{Filter: filter, Count: 1})
+		refused := &warrenv1.RefusedNodes{Filter: filter, Count: 1}
+		if filter == warrenv1.NodeFilter_NODE_FILTER_CONSTRAINT {
+			refused.Values = []string{"node.labels.disk==ssd"}
+		}
+		p.Refused = append(p.Refused, refused)
 	}
 	return func(t *warrenv1.Task) {
 		t.NodeId, t.Status = "", &warrenv1.TaskStatus{
@@ -192,7 +196,7 @@ func TestExplainServiceListsCauses(t *testing.T) {
 		}, []string{
 			"web.1: pull image shop:2: image not found: registry docker.io has no shop:2",
 			"the rollout to revision 2 is paused since 00:58:00 UTC: 1 of 3 tasks failed",
-			"2 tasks: waits for its turn to be replaced by one of revision 2",
+			"each of 2 tasks waits for its turn to be replaced by one of revision 2",
 		}, "push shop:2, or correct it"},
 		"registry that is away": {web(1), []state.Object{node("n1"), task(1, statetest.In(preparing), says("trying again: pull image shop:2: dial tcp: i/o timeout"))},
 			[]string{"web.1: pull image shop:2: dial tcp: i/o timeout"}, "node n1 can reach the registry of shop:2"},
@@ -242,7 +246,7 @@ func TestExplainServiceListsCauses(t *testing.T) {
 		"drained node whose tasks no other node can start": {web(2), []state.Object{
 			node("n1", drained), node("n2"), task(1), task(2),
 			task(1, rejectedAt(2*time.Second)), task(1, rejectedAt(time.Second)), task(2, rejectedAt(time.Second)),
-		}, []string{"2 tasks: must leave node n1, which is drained, but its replacement failed: cannot be started: mount /data: /srv does not exist on this node; tried again at 01:00:01 UTC"}, "create it on node n2"},
+		}, []string{"each of 2 tasks must leave node n1, which is drained, but its replacement failed: cannot be started: mount /data: /srv does not exist on this node; tried again at 01:00:01 UTC"}, "create it on node n2"},
 		"drain that was cancelled after failures": {web(1), []state.Object{node("n1"), node("n2"), task(1), task(1, rejectedAt(time.Second))}, nil, ""},
 		"start-first with a port of the node": {web(1, publishes, startFirst), []state.Object{node("n1"), old(1), task(1, waits(portTaken, warrenv1.NodeFilter_NODE_FILTER_PORT)), ofPort(1), ofPort(2)},
 			[]string{"web.1: " + portTaken}, "let the old task stop before the new one starts: `warrenctl service update web --update-order stop-first`; or add a node"},
@@ -524,7 +528,7 @@ func TestExplainCauseNamesAtMostTenTasks(t *testing.T) {
 	}
 	s := snapshot(t, web(15), objects...)
 	got := explain.Service(s, s.Service("web"), nil, now).GetCauses()
-	if len(got) != 1 || len(got[0].GetObjects()) != 10 || got[0].GetCount() != 15 || !strings.HasPrefix(got[0].GetMessage(), "15 tasks: ") {
+	if len(got) != 1 || len(got[0].GetObjects()) != 10 || got[0].GetCount() != 15 || !strings.HasPrefix(got[0].GetMessage(), "each of 15 tasks is ") {
 		t.Errorf("got %v", got)
 	}
 }
@@ -567,7 +571,7 @@ func TestExplainNodeListsCauses(t *testing.T) {
 		want           []string
 	}{
 		"well": {node("n1"), []state.Object{task(1)}, "ready, takes tasks", "ready since 00:00:00 UTC, 1 task", nil},
-		"down": {node("n1", is(warrenv1.NodeState_NODE_STATE_DOWN)), nil, "ready, takes tasks", "down since 00:50:00 UTC, 0 tasks", []string{"is down since 00:50:00 UTC: not heard of for 3.5s"}},
+		"down": {node("n1", is(warrenv1.NodeState_NODE_STATE_DOWN)), nil, "ready, takes tasks", "down since 00:50:00 UTC, 0 tasks", []string{"has not answered since 00:50:00 UTC: not heard of for 3.5s"}},
 		"drained": {node("n1", drained, func(n *warrenv1.Node) { n.Spec.DrainDeadline = timestamppb.New(now.Add(time.Hour)) }), []state.Object{
 			node("n2"),
 			task(1), task(1, waits(noRoom, warrenv1.NodeFilter_NODE_FILTER_DRAINED, warrenv1.NodeFilter_NODE_FILTER_CPU), func(t *warrenv1.Task) { t.Meta.Id = "next1" }),

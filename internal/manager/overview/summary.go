@@ -6,7 +6,6 @@ import (
 
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/condition"
-	"github.com/cuemby/warren/internal/manager/progress"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
@@ -24,7 +23,7 @@ func summarizeNode(j condition.Judge, n *warrenv1.Node) *warrenv1.NodeSummary {
 }
 
 func summarizeService(j condition.Judge, service *warrenv1.Service) *warrenv1.ServiceSummary {
-	spec, p := service.GetSpec(), progress.Summary(j.Snapshot, service)
+	spec, p := service.GetSpec(), j.Progress(service)
 	kind, job := warrenv1.ServiceKind_SERVICE_KIND_REPLICATED, warrenv1.JobState_JOB_STATE_UNSPECIFIED
 	switch {
 	case specs.IsJob(spec):

@@ -28,13 +28,13 @@ const worstFirst = [
 	ConditionState.UNSPECIFIED,
 ];
 
-type State = Pick<Condition, "state"> | undefined;
+type State = { state: ConditionState; stopped?: boolean } | undefined;
 
-export const toneOf = (c: State) => tones[c?.state ?? 0] ?? "quiet";
-export const stateWord = (c: State) => word(ConditionState, c?.state ?? 0);
+export const toneOf = (c: State): Tone => (c?.stopped ? "quiet" : (tones[c?.state ?? 0] ?? "quiet"));
+export const stateWord = (c: State) => (c?.stopped ? "stopped" : word(ConditionState, c?.state ?? 0));
 export const isProblem = (c: State) => toneOf(c) === "bad" || toneOf(c) === "warn";
 // rank is the sort key of a condition: the worst comes first.
-export const rank = (c: State) => worstFirst.indexOf(c?.state ?? 0);
+export const rank = (c: State) => worstFirst.indexOf(c?.stopped ? ConditionState.COMPLETED : (c?.state ?? 0));
 
 // problemsFirst sorts a list. Other objects keep their order, so that rows do not jump during updates.
 export function problemsFirst<T extends { condition?: Condition }>(items: T[]): T[] {

@@ -1,11 +1,10 @@
 // The facts that views show about services, tasks and nodes. Whether they work is in their conditions.
 import { HealthState } from "./gen/warren/v1/health_pb.ts";
-import { JobState } from "./gen/warren/v1/job_pb.ts";
 import { NodeAvailability, NodeState } from "./gen/warren/v1/node_pb.ts";
 import type { NodeSummary, ServiceSummary, TaskSummary } from "./gen/warren/v1/overview_pb.ts";
 import { RolloutState } from "./gen/warren/v1/service_pb.ts";
 import { type TaskEntry, TaskState } from "./gen/warren/v1/task_pb.ts";
-import { allManagers, tasksByService } from "./state.ts";
+import { allManagers } from "./state.ts";
 import { word } from "./text.ts";
 import type { Tone } from "./ui.tsx";
 
@@ -16,14 +15,9 @@ const rolloutWords: Partial<Record<RolloutState, string>> = {
 };
 
 // serviceTags returns what a service does besides running.
-export const serviceTags = (s: ServiceSummary) =>
-	[rolloutWords[s.rollout], s.job === JobState.STOPPED && "stopped"].filter((tag) => typeof tag === "string");
+export const serviceTags = (s: ServiceSummary) => [rolloutWords[s.rollout]].filter((tag) => tag !== undefined);
 
-// running returns how many tasks of a service run. A task on a node that is down does not count.
-export function running(s: ServiceSummary): number {
-	const alive = tasksByService.value.get(s.id)?.filter((t) => t.state === TaskState.RUNNING && !t.nodeDown);
-	return Math.min(s.progress?.running ?? 0, alive?.length ?? 0);
-}
+export const running = (s: ServiceSummary) => s.progress?.running ?? 0;
 
 export type TaskFacts = Pick<TaskSummary, "state" | "health" | "nodeDown">;
 

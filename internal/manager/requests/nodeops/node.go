@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
 	"net"
 	"net/netip"
 	"slices"
@@ -37,6 +38,8 @@ type Handler struct {
 	Store    *state.Store
 	Write    requests.Writer
 	Exchange *relay.Exchange
+	// Held, which may be nil, iterates over the images that nodes have, with the ids of these nodes.
+	Held func() iter.Seq2[string, *warrenv1.HeldImage]
 }
 
 var _ warrenv1connect.NodeServiceHandler = (*Handler)(nil)
@@ -235,10 +238,10 @@ func badEndpoint(text string) string {
 // The liveness loop then marks the node's tasks as lost, and the retention loop deletes the records
 // of its copies of volumes.
 func (h *Handler) DeleteNode(ctx context.Context, req *warrenv1.DeleteNodeRequest) (*warrenv1.DeleteNodeResponse, error) {
-	return requests.Decide(ctx, h.Write, req, remove)
+	return requests.Decide(ctx, h.Write, req, h.remove)
 }
 
-func remove(s state.Snapshot, t *state.Transaction, call requests.Call, req *warrenv1.DeleteNodeRequest) (*warrenv1.DeleteNodeResponse, error) {
+func (h *Handler) remove(s state.Snapshot, t *state.Transaction, call requests.Call, req *warrenv1.DeleteNodeRequest) (*warrenv1.DeleteNodeResponse, error) {
 	if r := removedNode(s, req.GetRef()); r != nil {
 		return &warrenv1.DeleteNodeResponse{Node: nodeOf(r)}, nil
 	}
@@ -247,10 +250,10 @@ func remove(s state.Snapshot, t *state.Transaction, call requests.Call, req *war
 		return nil, err
 	}
 	if now := node.GetStatus().GetState(); now != warrenv1.NodeState_NODE_STATE_DOWN && !req.GetForce() {
-		return nil, refusal.Errorf(refusal.NotPossibleNow, "%s is %s, not down: stop its warren-agent and wait until the node is down, or use --force", requests.NodeName(node), texts.Enum(now))
+		return nil, refusal.Errorf(refusal.NotPossibleNow, "%s is %s, not down: stop its warren-agent if it still runs, and wait until the node is down, or use --force", requests.NodeName(node), texts.Enum(now))
 	}
 	lost := onlyCopies(s, node.GetMeta().GetId())
-	warnings := lostData(condition.New(s, call.Now), node, lost)
+	warnings := slices.Concat(lostData(condition.New(s, call.Now), node, lost), h.lostImages(s, node), remainingManager(s, node))
 	if len(lost) > 0 && !req.GetForce() {
 		return nil, refusal.Errorf(refusal.NotPossibleNow, "%s has the only copy of %s: start this node again and move the data with `warrenctl volume move`, "+
 			"or use --force to remove the node with this data\n%s", requests.NodeName(node), volumeNames(lost), strings.Join(warnings, "\n"))

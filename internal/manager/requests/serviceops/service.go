@@ -93,7 +93,7 @@ func (h *Handler) ListServices(_ context.Context, req *warrenv1.ListServicesRequ
 			res.NextPageToken = requests.Cursor{res.Services[size-1].GetService().GetSpec().GetName()}.Token()
 			break
 		}
-		res.Services = append(res.Services, requests.ServiceEntry(judge, service, progress.Summary(s, service)))
+		res.Services = append(res.Services, requests.ServiceEntry(judge, service, judge.Progress(service)))
 	}
 	return res, nil
 }
