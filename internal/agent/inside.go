@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/cuemby/warren/internal/agent/facts"
 	"github.com/cuemby/warren/internal/agent/storage"
@@ -31,6 +32,9 @@ func (i inside) Disk(ctx context.Context) (*warrenv1.NodeDisk, error) {
 		return nil, err
 	}
 	disk.FileSystems = i.facts.FileSystems()
+	for _, folder := range disk.GetFolders() {
+		folder.MountPoint, folder.Path = facts.MountPoint(folder.GetPath()), strings.ToValidUTF8(folder.GetPath(), "\uFFFD")
+	}
 	return disk, nil
 }
 

@@ -70,11 +70,11 @@ func worthReporting(reported, now *warrenv1.NodeFileSystem, due bool) bool {
 // do not exist.
 func (m *Machine) FileSystems() []*warrenv1.NodeFileSystem {
 	m.mu.Lock()
-	folders := slices.Concat(m.engine.Folders, m.Folders)
+	folders, ofEngine := slices.Concat(m.engine.Folders, m.Folders), len(m.engine.Folders)
 	m.mu.Unlock()
 	var all []*warrenv1.NodeFileSystem
 	byDevice := map[uint64]*warrenv1.NodeFileSystem{}
-	for _, folder := range folders {
+	for i, folder := range folders {
 		var file unix.Stat_t
 		var stat unix.Statfs_t
 		if unix.Stat(folder, &file) != nil || unix.Statfs(folder, &stat) != nil {
@@ -83,9 +83,10 @@ func (m *Machine) FileSystems() []*warrenv1.NodeFileSystem {
 		fs := byDevice[file.Dev]
 		if fs == nil {
 			fs = &warrenv1.NodeFileSystem{
-				MountPoint: strings.ToValidUTF8(mountPoint(folder, file.Dev), "\uFFFD"),
+				MountPoint: MountPoint(folder), Images: i < ofEngine,
 				TotalBytes: stat.Blocks * uint64(stat.Bsize), FreeBytes: stat.Bavail * uint64(stat.Bsize),
-				TotalInodes: stat.Files, FreeInodes: stat.Ffree,
+				ReservedBytes: (stat.Bfree - min(stat.Bavail, stat.Bfree)) * uint64(stat.Bsize),
+				TotalInodes:   stat.Files, FreeInodes: stat.Ffree,
 			}
 			byDevice[file.Dev], all = fs, append(all, fs)
 		}
@@ -95,16 +96,16 @@ func (m *Machine) FileSystems() []*warrenv1.NodeFileSystem {
 	return all
 }
 
-// mountPoint returns the highest folder above `folder` that is on the same device.
-func mountPoint(folder string, device uint64) string {
+// MountPoint returns the highest folder above `folder` that is on the same device, as valid UTF-8.
+func MountPoint(folder string) string {
 	if resolved, err := filepath.EvalSymlinks(folder); err == nil {
 		folder = resolved
 	}
 	for {
-		var file unix.Stat_t
+		var own, above unix.Stat_t
 		parent := filepath.Dir(folder)
-		if parent == folder || unix.Stat(parent, &file) != nil || file.Dev != device {
-			return folder
+		if parent == folder || unix.Stat(folder, &own) != nil || unix.Stat(parent, &above) != nil || above.Dev != own.Dev {
+			return strings.ToValidUTF8(folder, "\uFFFD")
 		}
 		folder = parent
 	}

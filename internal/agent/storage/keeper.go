@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -278,7 +279,22 @@ func (k *Keeper) Disk(ctx context.Context) (*warrenv1.NodeDisk, error) {
 	if usage.DataBytes, _, err = measure(ctx, k.DataDir, k.OutputDir, k.VolumeDir, k.NamedVolumeDir); err != nil {
 		return nil, fmt.Errorf("measure the size of the agent's data: %w", err)
 	}
+	usage.Folders = append([]*warrenv1.FolderUsage{
+		{Path: k.DataDir, Bytes: usage.GetDataBytes()}, {Path: k.OutputDir, Bytes: usage.GetOutputBytes()}, {Path: k.VolumeDir, Bytes: volumes},
+	}, k.neighbours(ctx)...)
 	return usage, nil
+}
+
+// neighbours measures the folders that Warren's other daemons have beside the agent's folder by default. It
+// omits those that are empty, missing or cannot be read.
+func (k *Keeper) neighbours(ctx context.Context) (folders []*warrenv1.FolderUsage) {
+	for _, name := range []string{"manager", "backups", "ingress"} {
+		path := filepath.Join(filepath.Dir(k.DataDir), name)
+		if bytes, _, err := measure(ctx, path); err == nil && bytes > 0 && path != k.DataDir {
+			folders = append(folders, &warrenv1.FolderUsage{Path: path, Bytes: bytes})
+		}
+	}
+	return folders
 }
 
 func stored(i image) *warrenv1.StoredImage {

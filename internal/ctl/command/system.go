@@ -95,15 +95,16 @@ func (s *Session) system(ctx context.Context) (view.System, error) {
 type SystemDf struct {
 	output.ListFlags `set:"columns={{.Node}}: {{.Free}}"`
 	Node             []string `short:"n" sep:"none" complete:"node" help:"Show only this node (hostname, id or the first characters of an id). Repeatable." placeholder:"NODE"`
-	Images           bool     `help:"List the images on each node."`
+	Images           bool     `xor:"rows" help:"List the images on each node."`
+	Disks            bool     `xor:"rows" help:"List the content of each file system: Warren's folders, volumes and images, and how much is not Warren's."`
 }
 
 // Help returns the text below the usage line.
 func (SystemDf) Help() string {
-	return "FREE, OF, USED and INODES describe DISK: the fullest of the file systems to which the agent and containerd write. `warrenctl node describe` lists all of them. " +
+	return "FREE, OF, USED, INODES and NOT WARREN'S describe DISK: the fullest of the file systems to which the agent and containerd write. The other columns count all file systems; --disks shows what is on which. " +
 		"RECLAIMABLE is the size of unused images, which `warrenctl system prune` removes. " +
-		"CONTAINERS: files that containers wrote. VOLUMES: volumes with a name. OUTPUT: logs of the tasks. OLD OUTPUT: the part of OUTPUT from tasks that do not exist any more, which the node deletes if the disk is almost full. DATA: other files of the agent.\n\n" +
-		"Examples:\n\n    warrenctl system df\n    warrenctl system df --node n1 --images"
+		"CONTAINERS: files that containers wrote. VOLUMES: volumes with a name. OUTPUT: logs of the tasks. OLD OUTPUT: the part of OUTPUT from tasks that do not exist any more, which the node deletes if the disk is almost full. DATA: other files of the agent. The files of a manager and of backups count as Warren's only in their default folders.\n\n" +
+		"Examples:\n\n    warrenctl system df\n    warrenctl system df --node n1 --images\n    warrenctl system df --node n1 --disks"
 }
 
 // Run runs the command.
@@ -125,11 +126,24 @@ func (c *SystemDf) Run(ctx context.Context, s *Session) error {
 			return err
 		}
 		table = view.Disks(rows, volumes)
+		if c.Disks {
+			table = view.DiskParts(rows, volumes)
+			warnOfOldAgents(s, rows)
+		}
 	}
 	if err := c.List(s.Out, table); err != nil {
 		return err
 	}
 	return unanswered(s, silent(rows), len(rows), len(c.Node) > 0)
+}
+
+// warnOfOldAgents names the nodes that `system df --disks` cannot show.
+func warnOfOldAgents(s *Session, rows []*warrenv1.GetDiskUsageResponse) {
+	for _, row := range rows {
+		if row.GetDisk() != nil && len(row.GetDisk().GetFolders()) == 0 {
+			s.warn([]string{"the agent of node " + row.GetHostname() + " is too old to report its folders: upgrade it, or use `du` there"})
+		}
+	}
 }
 
 // answer is a message about one node: its answer, or the reason why it did not answer.
@@ -195,7 +209,7 @@ type SystemPrune struct {
 
 // Help returns the text below the usage line.
 func (SystemPrune) Help() string {
-	return "Removes images from the nodes, and nothing else: all images that no task on the node uses. After that, a rollback must pull the images of earlier revisions again. Images that you have imported into containerd's namespace warren are removed too, but not the images of Docker. " +
+	return "Removes images from the nodes, and nothing else: all images that no task on the node uses, except the copies that the cluster keeps of pushed images and of those that services need. After that, a rollback must pull the images of earlier revisions again. Images that you have imported into containerd's namespace warren are removed too, but not the images of Docker. " +
 		"This command is rarely necessary: agents remove images a day after their last use, or earlier when the disk is nearly full (--image-retention of warren-agent).\n\n" +
 		"Examples:\n\n    warrenctl system prune --dry-run\n    warrenctl system prune --node n1 -f"
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/structpb"
+
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -20,6 +22,7 @@ func Disks(nodes []*warrenv1.GetDiskUsageResponse, volumes []*warrenv1.VolumeEnt
 		{Title: "IMAGES", Key: "Images"}, {Title: "RECLAIMABLE", Key: "Reclaimable"}, {Title: "CONTAINERS", Key: "Containers"},
 		{Title: "VOLUMES", Key: "Volumes"}, {Title: "OUTPUT", Key: "Output"}, {Title: "OLD OUTPUT", Key: "OldOutput"}, {Title: "DATA", Key: "Data"},
 		{Title: "INODES", Key: "Inodes"}, {Title: "DISK", Key: "Disk", Elastic: true}, {Title: "PROBLEM", Key: "Problem", Elastic: true, Wide: true},
+		{Title: "NOT WARREN'S", Key: "Other", Wide: !slices.ContainsFunc(nodes, reportsFolders)},
 	}}
 	for _, n := range nodes {
 		row := output.Row{ID: n.GetNodeId(), Name: n.GetHostname(), Object: n, Cells: make([]output.Cell, len(t.Columns))}
@@ -35,8 +38,12 @@ func Disks(nodes []*warrenv1.GetDiskUsageResponse, volumes []*warrenv1.VolumeEnt
 			row.Cells[4] = output.Cell{Text: fmt.Sprintf("%s (%d)", Memory(int64(d.GetImageBytes())), len(d.GetImages()))}
 			row.Cells[5] = size(d.GetReclaimableImageBytes())
 			row.Cells[6] = output.Cell{Text: fmt.Sprintf("%s (%d)", Memory(int64(d.GetContainerBytes())), d.GetContainers())}
-			row.Cells[7] = cell(volumesOn(n.GetNodeId(), volumes))
+			stored := volumesOn(n.GetNodeId(), volumes)
+			row.Cells[7] = cell(fmt.Sprintf("%s (%d)", cmp.Or(volumeSize(stored), Memory(0)), len(stored.GetCopies())))
 			row.Cells[8], row.Cells[9], row.Cells[10] = size(d.GetOutputBytes()), size(d.GetKeptOutputBytes()), size(d.GetDataBytes())
+			if parts := diskParts(n, fs, volumes); len(parts) > 0 {
+				row.Cells[14] = size(parts[len(parts)-1].bytes)
+			}
 		}
 		if n.GetError() != "" {
 			row.Cells[13] = output.Cell{Text: n.GetError(), Colour: output.Bad}
@@ -65,17 +72,89 @@ func fileSystemLines(facts *warrenv1.NodeFacts) (lines []string) {
 	return lines
 }
 
-// volumesOn returns the size of the volumes that a node stores, with their number.
-func volumesOn(node string, volumes []*warrenv1.VolumeEntry) string {
+// volumesOn returns an entry with the sizes of all copies of volumes that a node stores, also the old ones.
+func volumesOn(node string, volumes []*warrenv1.VolumeEntry) *warrenv1.VolumeEntry {
 	stored := &warrenv1.VolumeEntry{}
 	for _, e := range volumes {
 		for _, c := range e.GetCopies() {
 			if c.GetCopy().GetNodeId() == node && !c.GetCopy().GetDeleting() {
-				stored.Copies = append(stored.Copies, c)
+				stored.Copies = append(stored.Copies, &warrenv1.VolumeCopyEntry{SizeBytes: c.SizeBytes, Counting: c.GetCounting()})
 			}
 		}
 	}
-	return fmt.Sprintf("%s (%d)", cmp.Or(volumeSize(stored), Memory(0)), len(stored.GetCopies()))
+	return stored
+}
+
+// diskPart is one kind of content of a node's file system.
+type diskPart struct {
+	content string
+	bytes   uint64
+}
+
+func reportsFolders(n *warrenv1.GetDiskUsageResponse) bool { return len(n.GetDisk().GetFolders()) > 0 }
+
+// diskParts divides a file system of a node. The last part is the rest, which is not Warren's. The result is
+// empty if the node's agent is too old to report its folders.
+func diskParts(n *warrenv1.GetDiskUsageResponse, fs *warrenv1.NodeFileSystem, volumes []*warrenv1.VolumeEntry) (parts []diskPart) {
+	d, rest := n.GetDisk(), fs.GetTotalBytes()
+	if !reportsFolders(n) {
+		return nil
+	}
+	add := func(content string, bytes uint64) {
+		parts = append(parts, diskPart{content, bytes})
+		rest -= min(bytes, rest)
+	}
+	add("free", fs.GetFreeBytes())
+	if fs.GetReservedBytes() > 0 {
+		add("reserved for root", fs.GetReservedBytes())
+	}
+	containers := d.GetContainerBytes() // includes the anonymous volumes
+	for _, folder := range d.GetFolders() {
+		if strings.HasSuffix(folder.GetPath(), specs.AnonymousVolumesFolder) {
+			containers -= min(folder.GetBytes(), containers)
+		}
+		if folder.GetMountPoint() == fs.GetMountPoint() && folder.GetBytes() > 0 {
+			add(folder.GetPath(), folder.GetBytes())
+		}
+	}
+	if specs.HasVolumes(fs) {
+		bytes, _ := volumeBytes(volumesOn(n.GetNodeId(), volumes))
+		add("named volumes", uint64(bytes))
+	}
+	if fs.GetImages() {
+		add("images", d.GetImageBytes())
+		add("containers", containers)
+	}
+	add("not Warren's", rest)
+	return parts
+}
+
+// DiskParts returns the table of `system df --disks`.
+func DiskParts(nodes []*warrenv1.GetDiskUsageResponse, volumes []*warrenv1.VolumeEntry) *output.Table {
+	t := &output.Table{Columns: []output.Column{
+		{Title: "NODE", Key: "Node"}, {Title: "DISK", Key: "Disk"}, {Title: "CONTENT", Key: "Content", Elastic: true},
+		{Title: "SIZE", Key: "Size"}, {Title: "SHARE", Key: "Share"},
+	}}
+	for _, n := range nodes {
+		for _, fs := range n.GetDisk().GetFileSystems() {
+			if fs.GetMountPoint() == "/run" && specs.UsedPercent(fs) <= specs.FullPercent {
+				continue // it is in memory
+			}
+			for _, p := range diskParts(n, fs, volumes) {
+				percent := fmt.Sprintf("%.0f%%", 100*float64(p.bytes)/float64(max(fs.GetTotalBytes(), 1)))
+				node := nodeName(n.GetHostname(), n.GetNodeId())
+				object := &structpb.Struct{Fields: map[string]*structpb.Value{
+					"node": structpb.NewStringValue(node), "disk": structpb.NewStringValue(fs.GetMountPoint()),
+					"content": structpb.NewStringValue(p.content), "bytes": structpb.NewNumberValue(float64(p.bytes)),
+				}}
+				t.Rows = append(t.Rows, output.Row{
+					ID: n.GetNodeId(), Name: node, Object: object,
+					Cells: []output.Cell{cell(node), cell(fs.GetMountPoint()), cell(p.content), size(p.bytes), cell(percent)},
+				})
+			}
+		}
+	}
+	return t
 }
 
 func size(bytes uint64) output.Cell { return cell(Memory(int64(bytes))) }
