@@ -118,8 +118,10 @@ func (s *Store) CheckRoom(ctx context.Context, size uint64, free float64) error 
 			return nil
 		}
 		return &reason.Error{Reason: &warrenv1.Reason{
-			Code:    warrenv1.ReasonCode_REASON_CODE_DISK_FULL,
-			Details: &warrenv1.Reason_Disk{Disk: &warrenv1.DiskReason{Folder: disk.folder, NeededBytes: size + reserved, FreeBytes: disk.free}},
+			Code: warrenv1.ReasonCode_REASON_CODE_DISK_FULL,
+			Details: &warrenv1.Reason_Disk{Disk: &warrenv1.DiskReason{
+				Folder: disk.folder, NeededBytes: size + reserved, ReservedBytes: reserved, FreeBytes: disk.free,
+			}},
 		}}
 	})
 }

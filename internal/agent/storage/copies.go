@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -12,12 +13,15 @@ import (
 	"github.com/cuemby/warren/internal/agent/supervisor"
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 const (
-	// copyRetry is the time between two attempts to get an image for which there was no source or no room.
-	copyRetry = time.Minute
+	// The time between two attempts to get an image for which there was no source or no room doubles from
+	// firstRetry to copyRetry.
+	firstRetry = 2 * time.Second
+	copyRetry  = time.Minute
 	// tasksFirst is how long the copy of an image waits at most until no task waits for its own image.
 	tasksFirst = time.Minute
 	taskPause  = time.Second
@@ -44,6 +48,8 @@ type Copies struct {
 
 	due, upcomingDue chan struct{} // readable if the list has changed
 
+	failures map[string]*failure // by digest; only Run uses it
+
 	mu   sync.Mutex
 	keep *warrenv1.KeepImages // nil before the first list
 	// fetching is the last image of Prefetch, and stopFetching ends its pull.
@@ -51,9 +57,19 @@ type Copies struct {
 	stopFetching context.CancelFunc
 }
 
+// failure is the last attempt to get an image, which has failed.
+type failure struct {
+	reason *warrenv1.Reason
+	wait   time.Duration
+	until  time.Time // the end of the wait
+}
+
 // NewCopies returns Copies that change nothing before the first call of Keep.
 func NewCopies(engine CopyEngine, tasks func() []supervisor.TaskInfo, logger *slog.Logger) *Copies {
-	return &Copies{Engine: engine, Tasks: tasks, Logger: logger, due: make(chan struct{}, 1), upcomingDue: make(chan struct{}, 1)}
+	return &Copies{
+		Engine: engine, Tasks: tasks, Logger: logger,
+		due: make(chan struct{}, 1), upcomingDue: make(chan struct{}, 1), failures: map[string]*failure{},
+	}
 }
 
 // Keep receives the images that the managers want to keep on this node. It does not block.
@@ -94,56 +110,80 @@ func (c *Copies) Run(ctx context.Context) {
 		c.mu.Lock()
 		keep := c.keep
 		c.mu.Unlock()
-		complete, err := c.apply(ctx, keep.GetImages())
+		next, err := c.apply(ctx, keep.GetImages())
 		if err != nil && ctx.Err() == nil {
 			c.Logger.Warn("cannot update the images that this node keeps for other nodes; retrying", "error", err)
 		}
-		if retry = nil; err != nil || !complete {
+		if retry = nil; err != nil {
 			retry = time.After(copyRetry)
+		} else if !next.IsZero() {
+			retry = time.After(time.Until(next))
 		}
 	}
 }
 
-// apply marks the images to keep, and gets those that are missing. It returns false if it must be
-// repeated later.
-func (c *Copies) apply(ctx context.Context, keep []*warrenv1.KeepImage) (complete bool, err error) {
+// apply marks the images to keep, and gets those that are missing. It returns when it must be
+// repeated, or the zero time.
+func (c *Copies) apply(ctx context.Context, keep []*warrenv1.KeepImage) (next time.Time, err error) {
 	wanted := map[string]bool{}
 	for _, image := range keep {
 		wanted[digestOf(image)] = true
 	}
 	stored, err := c.Engine.Images(ctx)
 	if err != nil {
-		return false, err
+		return next, err
 	}
 	for _, image := range stored {
 		if image.Copy != wanted[image.Digest] {
 			if err := c.Engine.NoteCopy(ctx, image, wanted[image.Digest]); err != nil {
-				return false, err
+				return next, err
 			}
 		}
 	}
-	complete = true
-	var missing []*warrenv1.MissingImage
 	for _, image := range keep {
+		digest := digestOf(image)
 		if c.has(image) {
-			continue
+			delete(c.failures, digest)
+		} else if f := c.failures[digest]; f == nil || !time.Now().Before(f.until) {
+			c.waitForTasks(ctx)
+			err := c.get(ctx, image)
+			if ctx.Err() != nil {
+				return next, ctx.Err()
+			}
+			c.record(image, err)
 		}
-		c.waitForTasks(ctx)
-		err := c.get(ctx, image)
-		if ctx.Err() != nil {
-			return false, ctx.Err()
-		}
-		switch err {
-		case nil:
-			c.Logger.Info("keeps a copy of an image for other nodes", "image", image.GetImage())
-		default:
-			complete = false
-			c.Logger.Info("cannot keep a copy of an image for other nodes; retrying", "image", image.GetImage(), "error", err)
-			missing = append(missing, &warrenv1.MissingImage{Digest: digestOf(image), Reason: reason.FromError(err)})
+	}
+	// An image stays in the report during its wait, even if the managers have chosen another node because of
+	// the report. Otherwise they would choose this node again at once.
+	var missing []*warrenv1.MissingImage
+	for _, digest := range slices.Sorted(maps.Keys(c.failures)) {
+		switch f := c.failures[digest]; {
+		case wanted[digest] || time.Now().Before(f.until):
+			missing = append(missing, &warrenv1.MissingImage{Digest: digest, Reason: f.reason})
+			next = times.Earlier(next, f.until)
+		case time.Since(f.until) > copyRetry:
+			delete(c.failures, digest)
 		}
 	}
 	c.Engine.SetMissing(missing)
-	return complete, nil
+	return next, nil
+}
+
+// record stores and logs the result of an attempt to get an image. It logs a series of failures only once.
+func (c *Copies) record(image *warrenv1.KeepImage, err error) {
+	digest := digestOf(image)
+	if err == nil {
+		delete(c.failures, digest)
+		c.Logger.Info("keeps a copy of an image for other nodes", "image", image.GetImage())
+		return
+	}
+	f := &failure{reason: reason.FromError(err), wait: firstRetry}
+	if last := c.failures[digest]; last != nil {
+		f.wait = min(2*last.wait, copyRetry)
+	} else {
+		c.Logger.Info("cannot keep a copy of an image for other nodes; retrying", "image", image.GetImage(), "error", err)
+	}
+	f.until, c.failures[digest] = time.Now().Add(f.wait), f
 }
 
 // freeBesidePushed is the part of the disk that must stay free beside the copy of a pushed image.

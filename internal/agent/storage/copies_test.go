@@ -23,6 +23,7 @@ type copyEngine struct {
 	copied  []string
 	pulled  []string
 	full    bool
+	checks  int             // the calls of CheckRoom
 	lost    map[string]bool // images without a source
 }
 
@@ -79,6 +80,7 @@ func (e *copyEngine) Copy(_ context.Context, image string, _ bool) error {
 func (e *copyEngine) CheckRoom(_ context.Context, _ uint64, free float64) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	e.checks++
 	if e.full && free > 0.1 { // a tenth of a full disk is free
 		return errors.New("no room")
 	}
@@ -136,6 +138,22 @@ func TestCopiesOfImages(t *testing.T) {
 		if len(engine.missing) != 1 || engine.missing[0].GetDigest() != "c" || engine.stored["b"] {
 			t.Errorf("without room: %v, missing %v", engine.stored, engine.missing)
 		}
+		// The managers choose this node and others in turn. It remembers the refusal, and backs off.
+		engine.set(func() { engine.checks = 0 })
+		keep("a")
+		if len(engine.missing) != 1 {
+			t.Errorf("after the managers have chosen another node: missing %v", engine.missing)
+		}
+		for range 600 {
+			keep("a")
+			keep("a", "c")
+			time.Sleep(time.Second)
+		}
+		engine.set(func() {
+			if engine.checks < 10 || engine.checks > 15 {
+				t.Errorf("got %d attempts in 10 minutes", engine.checks)
+			}
+		})
 	})
 }
 

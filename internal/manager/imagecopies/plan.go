@@ -67,9 +67,7 @@ func Plan(s state.Snapshot, images []Image, r *Reports) map[string][]*warrenv1.K
 		}
 	}
 	for _, image := range images {
-		if image.Pushed {
-			keepLastCopies(s, image, r, chosen[image.Digest])
-		}
+		keepLastCopies(s, image, r, chosen[image.Digest])
 	}
 	plan := map[string][]*warrenv1.KeepImage{}
 	for _, nodes := range chosen {
@@ -171,11 +169,15 @@ func choose(s state.Snapshot, image Image, r *Reports, before map[string]*warren
 	return nodes
 }
 
-// keepLastCopies adds nodes that have a pushed image to the chosen ones, whatever their state and their
-// availability, until two of the chosen nodes are ready and have the image. Only chosen nodes count,
-// because all others may delete the image at any time.
+// keepLastCopies adds nodes that have an image to the chosen ones, whatever their state and their
+// availability, until enough of the chosen nodes are ready and have the image: two for a pushed image,
+// and one for an image that a registry has, too. Only chosen nodes count, because all others may delete the
+// image at any time.
 func keepLastCopies(s state.Snapshot, image Image, r *Reports, chosen map[string]*warrenv1.KeepImage) {
-	safe := 0
+	safe, enough := 0, 1
+	if image.Pushed {
+		enough = copies
+	}
 	var others []candidate
 	for id := range r.held[image.Digest] {
 		node, rank := s.Node(id), may
@@ -190,7 +192,7 @@ func keepLastCopies(s state.Snapshot, image Image, r *Reports, chosen map[string
 	}
 	slices.SortFunc(others, candidate.compare)
 	for _, c := range others {
-		if safe >= copies {
+		if safe >= enough {
 			return
 		}
 		if c.rank == has {
