@@ -9,6 +9,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -36,7 +37,7 @@ func target(s state.Snapshot, ref string) (*warrenv1.Task, error) {
 		if !isRunning(t) || t.GetDesired() != warrenv1.DesiredState_DESIRED_STATE_RUNNING {
 			continue
 		}
-		if best == nil || t.GetStatus().GetServing() && !best.GetStatus().GetServing() {
+		if best == nil || usefulness(s, t) > usefulness(s, best) {
 			best = t
 		}
 	}
@@ -44,6 +45,27 @@ func target(s state.Snapshot, ref string) (*warrenv1.Task, error) {
 		return nil, refusal.NotPossible("service %s has no running task: `warrenctl why %s` shows the reason", ref, ref)
 	}
 	return best, nil
+}
+
+// usefulness orders the running tasks of a service. The higher the result, the better a user can enter t.
+func usefulness(s state.Snapshot, t *warrenv1.Task) int {
+	switch {
+	case requests.NotReady(s.Node(t.GetNodeId())) != "" || checkRuntime(s, t) != nil:
+		return 0
+	case !t.GetStatus().GetServing():
+		return 1
+	}
+	return 2
+}
+
+// checkRuntime returns an error if no program can start in a task, because containerd does not answer.
+func checkRuntime(s state.Snapshot, t *warrenv1.Task) error {
+	node := s.Node(t.GetNodeId())
+	if specs.Fault(node, specs.RuntimeFault) == nil {
+		return nil
+	}
+	return refusal.NotPossible("no program can start in task %s, because containerd on %s does not answer: "+
+		"run `systemctl restart containerd` there, which stops no container", requests.TaskName(s, t), requests.NodeName(node))
 }
 
 // runningInSlot returns the newest running task in the slot of t, or t if none runs. During a
@@ -86,6 +108,9 @@ func (h *ExecHandler) open(ctx context.Context, t *warrenv1.Task, ask *warrenv1.
 	node := s.Node(t.GetNodeId())
 	if problem := requests.NotReady(node); problem != "" {
 		return nil, refusal.Errorf(refusal.Away, "the task runs on %s, which cannot be reached now: %s", requests.NodeName(node), problem)
+	}
+	if err := checkRuntime(s, t); err != nil && ask.GetExec() != nil {
+		return nil, err
 	}
 	if !slices.Contains(node.GetFacts().GetFeatures(), warrenv1.AgentFeature_AGENT_FEATURE_EXEC) {
 		return nil, refusal.NotPossible("the agent of %s is too old to give access to its tasks: upgrade it", requests.NodeName(node))

@@ -83,6 +83,11 @@ func (h *ExecHandler) relayProgram(ctx context.Context, t *warrenv1.Task, ask *w
 		return err
 	}
 	defer agent.Close()
+	starting, started := context.WithCancel(ctx)
+	defer started()
+	if ask.GetExec() != nil {
+		go h.watchRuntime(starting, t, cancel)
+	}
 	// This goroutine ends at the latest when the handler has returned, because the server then closes
 	// the request's body.
 	go func() {
@@ -97,6 +102,7 @@ func (h *ExecHandler) relayProgram(ctx context.Context, t *warrenv1.Task, ask *w
 		}
 		out := m.GetProgram()
 		if out.GetStarted() != nil {
+			started()
 			s := h.Store.Snapshot()
 			out.Started.TaskId, out.Started.TaskName, out.Started.Node = t.GetMeta().GetId(), requests.TaskName(s, t), s.Hostname(t.GetNodeId())
 		}
@@ -108,6 +114,22 @@ func (h *ExecHandler) relayProgram(ctx context.Context, t *warrenv1.Task, ask *w
 		}
 		if out.GetEnded() != nil {
 			return nil
+		}
+	}
+}
+
+// watchRuntime calls `cancel` if the task's node reports that containerd does not answer, before ctx ends.
+// A node needs some seconds to notice this.
+func (h *ExecHandler) watchRuntime(ctx context.Context, t *warrenv1.Task, cancel context.CancelCauseFunc) {
+	for ctx.Err() == nil {
+		changed := h.Store.Changed()
+		if err := checkRuntime(h.Store.Snapshot(), t); err != nil {
+			cancel(err)
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
 		}
 	}
 }
