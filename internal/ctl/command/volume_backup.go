@@ -66,6 +66,10 @@ func (c *VolumeBackup) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
+	var stopped []string
+	if c.Stop {
+		stopped = s.workingUsers(ctx, c.Volume)
+	}
 	first, last, err := c.receive(ctx, s, w)
 	if err == nil {
 		err = w.Commit()
@@ -81,9 +85,10 @@ func (c *VolumeBackup) Run(ctx context.Context, s *Session) error {
 	line := fmt.Sprintf("Saved volume %s of node %s: %s of files in %s, sha256 %s", c.Volume, first.GetNode(), view.Memory(last.GetReadBytes()), view.Memory(w.Size()), w.Sum())
 	if toStdout {
 		s.Err.Printf("%s", line)
-		return nil
+	} else if err := s.print(line); err != nil {
+		return err
 	}
-	return s.print(line)
+	return s.awaitServices(ctx, LookOn{Quiet: !s.Err.Terminal}, stopped)
 }
 
 // receive writes the archive that the manager sends. It returns the first and the last message.
@@ -122,7 +127,7 @@ func (c *VolumeBackup) receive(ctx context.Context, s *Session, w io.Writer) (fi
 type VolumeRestore struct {
 	Replace bool   `help:"Replace all files of a volume that is not empty. If its node is down, another node receives the files."`
 	Latest  bool   `help:"Restore the newest backup that a schedule has written, and wait until the volume's services run."`
-	Detach  bool   `short:"d" help:"With --latest: do not wait for the services."`
+	Detach  bool   `short:"d" help:"With --latest or --stop: do not wait for the services."`
 	Stop    bool   `help:"Stop the tasks that use the volume until it is restored."`
 	Node    string `short:"n" complete:"node" help:"Node that receives the files (default: the node that has the volume, or the node with the most free space)." placeholder:"NODE"`
 	AddCopy bool   `help:"If only other nodes have the volume, give the node of --node a copy of its own. For services with a task on each node."`
@@ -157,6 +162,10 @@ func (c *VolumeRestore) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.File, err)
 	}
+	var stopped []string
+	if c.Stop {
+		stopped = s.workingUsers(ctx, c.Volume)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := s.Volumes.RestoreVolume(ctx)
@@ -174,7 +183,10 @@ func (c *VolumeRestore) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	return c.report(s, res)
+	if err := c.report(s, res); err != nil {
+		return err
+	}
+	return s.awaitServices(ctx, LookOn{Detach: c.Detach, Quiet: !s.Err.Terminal, Monitor: time.Second}, stopped)
 }
 
 func (c *VolumeRestore) start() *warrenv1.RestoreVolumeStart {
@@ -270,9 +282,12 @@ func (s *Session) moveVolume(ctx context.Context, req *warrenv1.MoveVolumeReques
 	case last.GetPhase() != warrenv1.MovePhase_MOVE_PHASE_DONE:
 		return errors.New("the manager ended the move before it was complete: `warrenctl volume inspect` shows where the volume is")
 	case last.GetDowntime() == nil:
-		result = "its tasks do not run yet: `warrenctl task ls` shows them"
+		service, _, _ := strings.Cut(append(last.GetTasks(), "SERVICE")[0], ".") // older managers name no tasks
+		return fmt.Errorf("volume %s is on %s now, but its tasks do not work yet: see `warrenctl why %s`", req.GetName(), host, service)
 	case last.GetStoppedAt() != nil:
 		result = "its tasks were stopped for " + last.GetDowntime().AsDuration().Round(100*time.Millisecond).String()
+	case len(last.GetTasks()) > 0:
+		result = "its tasks run now"
 	}
 	return s.print(fmt.Sprintf("Moved volume %s to %s; %s.", req.GetName(), host, result))
 }

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/cuemby/warren/internal/ctl/progress"
 	"github.com/cuemby/warren/internal/ctl/view"
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -50,9 +52,25 @@ func (c *VolumeRestore) restoreLatest(ctx context.Context, s *Session) error {
 	if len(last.GetResumed()) > 0 {
 		s.Err.Printf("Resumed the schedule %s.", strings.Join(last.GetResumed(), ", "))
 	}
-	targets, failed := collect(last.GetResult().GetServices(), func(name string) (progress.Target, error) {
+	return s.awaitServices(ctx, LookOn{Detach: c.Detach, Monitor: time.Second}, last.GetResult().GetServices())
+}
+
+// workingUsers returns the services that use a volume and work now. It ignores errors, because the command
+// that needs the volume reports them.
+func (s *Session) workingUsers(ctx context.Context, volume string) []string {
+	res, _ := s.Volumes.GetVolume(ctx, &warrenv1.GetVolumeRequest{Name: volume})
+	return slices.DeleteFunc(res.GetEntry().GetServices(), func(name string) bool {
+		res, _ := s.Services.GetService(ctx, &warrenv1.GetServiceRequest{Ref: name})
+		return res.GetEntry().GetCondition().GetState() != warrenv1.ConditionState_CONDITION_STATE_WORKING ||
+			specs.IsJob(res.GetEntry().GetService().GetSpec())
+	})
+}
+
+// awaitServices waits until services work again whose tasks a command has stopped.
+func (s *Session) awaitServices(ctx context.Context, look LookOn, names []string) error {
+	targets, failed := collect(names, func(name string) (progress.Target, error) {
 		res, err := s.Services.GetService(ctx, &warrenv1.GetServiceRequest{Ref: name})
 		return target(res.GetEntry().GetService()), err
 	})
-	return errors.Join(failed, LookOn{Detach: c.Detach, Monitor: time.Second}.follow(ctx, s, targets))
+	return errors.Join(failed, look.follow(ctx, s, targets))
 }

@@ -3,6 +3,7 @@ package volumeops
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -10,10 +11,12 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -72,13 +75,15 @@ func (h *Handler) MoveVolume(ctx context.Context, req *warrenv1.MoveVolumeReques
 		return err
 	}
 	res := m.message(warrenv1.MovePhase_MOVE_PHASE_DONE)
+	res.Tasks = slices.Compact(slices.Sorted(slices.Values(append(m.waitingSlots(), slots...))))
 	if len(slots) > 0 {
 		res.StoppedAt = timestamppb.New(stoppedAt)
-		if m.awaitTasks(ctx, slots) {
+	}
+	if m.awaitTasks(ctx, res.GetTasks()) {
+		res.Downtime = durationpb.New(0)
+		if len(slots) > 0 {
 			res.Downtime = durationpb.New(time.Since(stoppedAt))
 		}
-	} else {
-		res.Downtime = durationpb.New(0)
 	}
 	return stream.Send(res)
 }
@@ -314,8 +319,28 @@ func (m *volumeMove) switchNodes(ctx context.Context) error {
 	return err
 }
 
-// awaitTasks waits until all slots have a running task on the new node. It returns false if this
-// takes longer than startTimeout.
+// waitingSlots returns the names of the slots that need the moved copies now. Their tasks may not have run
+// before the move, for example because the old node is drained.
+func (m *volumeMove) waitingSlots() (names []string) {
+	s := m.service.Store.Snapshot()
+	for _, c := range m.copies {
+		for _, name := range c.GetSlots() {
+			service, _, _ := strings.Cut(name, ".")
+			for t := range s.TasksByService(s.ServiceByName(service).GetMeta().GetId()) {
+				spec := s.Revision(t.GetServiceId(), t.GetRevision()).GetTask()
+				moved := func(v *warrenv1.Volume) bool { return v.GetMeta().GetId() == c.GetVolumeId() }
+				if lifecycle.Wanted(t) && t.GetSlot() > 0 && requests.TaskName(s, t) == name &&
+					slices.ContainsFunc(slices.Collect(maps.Values(slot.Volumes(s, t, spec))), moved) {
+					names = append(names, name)
+				}
+			}
+		}
+	}
+	return names
+}
+
+// awaitTasks waits until all slots have a task on the new node that serves or has completed. It returns
+// false if this takes longer than startTimeout.
 func (m *volumeMove) awaitTasks(ctx context.Context, slots []string) bool {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -325,7 +350,7 @@ func (m *volumeMove) awaitTasks(ctx context.Context, slots []string) bool {
 		s := store.Snapshot()
 		running := map[string]bool{}
 		for t := range s.TasksByNode(m.to) {
-			if t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_RUNNING {
+			if slot.Serving(t) || t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_COMPLETE {
 				running[requests.TaskName(s, t)] = true
 			}
 		}
