@@ -77,7 +77,9 @@ services:
     ports: ["8081:80"]
     environment: {B: b, A: a}
     networks: {back: {aliases: [front]}, default: {}}
-    secrets: [key]
+    secrets: [other, key]
+    cap_drop: [net_raw, CHOWN]
+    extra_hosts: ["z:192.0.2.1", "a:192.0.2.2"]
     configs: [{source: settings, target: /etc/settings}]
     volumes: [data:/data]
     healthcheck: {test: "true", interval: 1s}
@@ -89,11 +91,18 @@ services:
     deploy: {mode: global}
 networks: {back: {}}
 volumes: {data: {}}
-secrets: {key: {file: ./key}}
+secrets: {key: {file: ./key}, other: {file: ./key}}
 configs: {settings: {file: ./key}}
 `
 
 func TestAlternatingDeploysOfUnchangedFileRestartNothing(t *testing.T) {
+	for _, first := range []string{"warrenctl", "docker"} {
+		t.Run(first, func(t *testing.T) { testAlternatingDeploys(t, first) })
+	}
+}
+
+// testAlternatingDeploys lets an admin create the stack with the command `first`.
+func testAlternatingDeploys(t *testing.T, first string) {
 	c := simcluster.Start(t, "n1")
 	docker := dockerCommand(t, deployerSocket(t, c))
 	var requests atomic.Int32
@@ -144,11 +153,16 @@ func TestAlternatingDeploysOfUnchangedFileRestartNothing(t *testing.T) {
 		}
 		between := service("shop_web")
 		deployAsAdmin()
-		if web, exporter := service("shop_web"), service("shop_exporter"); web.GetRevision() != 1 || exporter.GetRevision() != 1 {
+		if web := service("shop_web"); between.GetRevision() != 1 || web.GetRevision() != 1 {
 			t.Fatalf("tasks were replaced: docker has deployed\n%v\nand warrenctl\n%v", between.GetSpec(), web.GetSpec())
 		}
 	}
-	deployAsAdmin()
+	if first == "docker" {
+		check(dockerCommand(t, c.DockerSocket())("stack", "deploy", "-c", file, "shop").Output())
+	} else {
+		deployAsAdmin()
+	}
+	check(nil, c.Await(t.Context(), "shop_web", 1))
 
 	// The deployer cannot make the managers connect to an address of its choice.
 	before := requests.Load()

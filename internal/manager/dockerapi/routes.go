@@ -112,7 +112,7 @@ var refused = map[string]string{
 	"POST /grpc":              "Warren does not build images: " + buildAndPush,
 	"POST /commit":            "Warren does not create images from containers: " + buildAndPush,
 	"GET /images/search":      "Warren does not search for images: use the registry's own page",
-	"GET /images/get":         "Warren does not save images through Docker's API: pull a pushed image from a manager, which is also a registry",
+	"GET /images/get":         "Warren does not save images through Docker's API: your own Docker can pull a pushed image from MANAGER:7420/IMAGE",
 	"POST /images/create":     "the nodes pull the images of their tasks themselves; send your own images with `warrenctl image push IMAGE`",
 	"POST /images/load":       "Warren does not load images through Docker's API: send the file with `warrenctl image push --file FILE IMAGE`",
 	"POST /images/{name...}":  "Warren does not tag or push images through Docker's API: " + buildAndPush,

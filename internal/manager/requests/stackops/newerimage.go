@@ -1,7 +1,6 @@
 package stackops
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 
@@ -39,35 +38,6 @@ func keepNewerImage(s state.Snapshot, before *warrenv1.Service, spec *warrenv1.S
 	}
 	return spec, fmt.Sprintf("the service keeps %s, which an automatic update has installed, instead of %s: `warrenctl service update %s --image %[2]s` returns to it",
 		short(has), short(given), spec.GetName())
-}
-
-// keepSameImage returns the spec of a service with the image that it has now, if the deploy names the same
-// image in another way. Otherwise the deploy would run jobs again and restart services. Clients add a
-// digest only if the registry answers them, so one deploy can have it and the next one not. If the deploy
-// changes something else of the tasks, the spec keeps the image of the deploy.
-func keepSameImage(s state.Snapshot, before *warrenv1.Service, spec *warrenv1.ServiceSpec, rollback bool) *warrenv1.ServiceSpec {
-	given, has := spec.GetTask().GetContainer().GetImage(), before.GetSpec().GetTask().GetContainer().GetImage()
-	if before == nil || given == has || tagged(given) != tagged(has) || specs.ImagePinned(spec) && digestOf(has) != "" {
-		return spec
-	}
-	wanted := cmp.Or(digestOf(given), s.PushedFor(spec.GetLabels()[specs.StackLabel], given).GetDigest())
-	runs := cmp.Or(digestOf(has), s.Revision(before.GetMeta().GetId(), before.GetRevision()).GetImageDigest())
-	// Without a digest, the deploy accepts each image of the tag. But a rollback must undo the deploy that
-	// has chosen the digest.
-	if anyOfTag := wanted == "" && !rollback && specs.TaggedImage(has) != ""; !anyOfTag && (wanted == "" || wanted != runs) {
-		return spec
-	}
-	same := proto.CloneOf(spec)
-	same.Task.Container.Image, same.Task.Force = has, max(spec.GetTask().GetForce(), before.GetSpec().GetTask().GetForce())
-	if !proto.Equal(same.GetTask(), before.GetSpec().GetTask()) {
-		return spec
-	}
-	return same
-}
-
-func digestOf(image string) string {
-	_, digest, _ := strings.Cut(image, "@")
-	return digest
 }
 
 // tagged returns the whole name of an image with its tag, without the digest.

@@ -67,7 +67,7 @@ func TestDeployKeepsSameImage(t *testing.T) {
 		case "pushed":
 			objects = append(objects, &warrenv1.Image{Meta: &warrenv1.Meta{Id: "docker.io/library/app:1"}, Digest: moved[1:]})
 		}
-		got := keepSameImage(statetest.New(t, objects...).Snapshot(), before, spec, c.other == "rollback")
+		got := keepSameTemplate(statetest.New(t, objects...).Snapshot(), before, spec, c.other == "rollback")
 		if kept := got.GetTask().GetContainer().GetImage() == c.has; kept != c.keeps {
 			t.Errorf("%+v: got %v", c, got.GetTask())
 		}

@@ -117,19 +117,8 @@ func (p *stackPlan) planService(ctx context.Context, service *plannedService) er
 		return err
 	}
 	spec, kept := keepNewerImage(p.before, service.before, spec, p.rollbackOf != 0)
-	given := spec.GetTask().GetContainer().GetImage()
-	spec = keepSameImage(p.before, service.before, spec, p.rollbackOf != 0)
-	if image := spec.GetTask().GetContainer().GetImage(); digestOf(given) == "" && digestOf(image) != "" {
-		service.given = proto.CloneOf(service.given)
-		service.given.Task.Container.Image = image // a rollback to this deploy needs the digest
-		kept = "the tasks keep their image, because the deploy has no digest for " + given +
-			": if the tag has moved, add its digest, or deploy with `warrenctl stack deploy --resolve-image always`"
-	}
 	if kept != "" {
 		p.warnings = append(p.warnings, service.spec.GetName()+": "+kept)
-	}
-	if spec.GetTask().GetContainer().GetImage() != service.spec.GetTask().GetContainer().GetImage() {
-		platforms = nil // those of the other image
 	}
 	// Compose files do not contain the number that `service update --force` increases. If the deploy
 	// set it to 0, all tasks would be replaced again.
@@ -143,6 +132,10 @@ func (p *stackPlan) planService(ctx context.Context, service *plannedService) er
 	touched := state.New(time.Now())
 	if spec, err = serviceops.Admit(p.next, touched, service.before, spec); err != nil {
 		return p.refuseError(service.path, p.inFiles(requests.HideHolder(ctx, p.before, err)))
+	}
+	spec = p.keepTemplate(service, spec)
+	if spec.GetTask().GetContainer().GetImage() != service.spec.GetTask().GetContainer().GetImage() {
+		platforms = nil // those of the other image
 	}
 	if p.rollbackOf == 0 { // a rollback must not fail: the deploy was accepted before
 		if err := serviceops.CheckAlerts(p.before, service.before.GetSpec(), spec); err != nil {
@@ -189,6 +182,21 @@ func (p *stackPlan) planService(ctx context.Context, service *plannedService) er
 	}
 	p.content.Services = append(p.content.Services, service.content(spec))
 	return nil
+}
+
+// keepTemplate calls keepSameTemplate, and warns if the service keeps a digest that the deploy lacks.
+func (p *stackPlan) keepTemplate(service *plannedService, spec *warrenv1.ServiceSpec) *warrenv1.ServiceSpec {
+	given := spec.GetTask().GetContainer().GetImage()
+	spec = keepSameTemplate(p.before, service.before, spec, p.rollbackOf != 0)
+	if image := spec.GetTask().GetContainer().GetImage(); digestOf(given) == "" && digestOf(image) != "" {
+		service.given = proto.CloneOf(service.given)
+		service.given.Task.Container.Image = image                // a rollback to this deploy needs the digest
+		if p.before.PushedFor(p.deployment.stack, given) == nil { // sameImage has checked the tag of a pushed image
+			p.warnings = append(p.warnings, spec.GetName()+": the tasks keep their image, because the deploy has no digest for "+given+
+				": if the tag has moved, add its digest, or deploy with `warrenctl stack deploy --resolve-image always`")
+		}
+	}
+	return spec
 }
 
 // content returns the spec of the service that the state stores with the deploy. The argument is the
