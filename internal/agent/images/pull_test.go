@@ -221,3 +221,18 @@ func TestPullWithClusterLogin(t *testing.T) {
 		})
 	}
 }
+
+func TestRegistryOverloadedStatusCodes(t *testing.T) {
+	b := newBench(t)
+	for status, want := range map[int]bool{
+		http.StatusTooManyRequests: true, http.StatusInternalServerError: true, http.StatusBadGateway: true,
+		http.StatusServiceUnavailable: true, http.StatusNotFound: false, http.StatusForbidden: false,
+	} {
+		web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
+		_, err := b.Pull(t.Context(), strings.TrimPrefix(web.URL, "http://")+"/test:1", nil)
+		web.Close()
+		if err == nil || RegistryOverloaded(err) != want {
+			t.Errorf("%d: overloaded is %t for %v", status, !want, err)
+		}
+	}
+}

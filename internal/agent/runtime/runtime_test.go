@@ -5,8 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,7 +17,6 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -759,20 +756,5 @@ func TestPullUnpacksMissingLayersAgain(t *testing.T) {
 	b.exit(c.ID)
 	if got := b.output("lost"); got != "found\n" {
 		t.Errorf("got output %q", got)
-	}
-}
-
-func TestRegistryOverloadedStatusCodes(t *testing.T) {
-	b := newBench(t)
-	for status, want := range map[int]bool{
-		http.StatusTooManyRequests: true, http.StatusInternalServerError: true, http.StatusBadGateway: true,
-		http.StatusServiceUnavailable: true, http.StatusNotFound: false, http.StatusForbidden: false,
-	} {
-		web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
-		_, err := b.Pull(t.Context(), strings.TrimPrefix(web.URL, "http://")+"/test:1", nil)
-		web.Close()
-		if err == nil || images.RegistryOverloaded(err) != want {
-			t.Errorf("%d: overloaded is %t for %v", status, !want, err)
-		}
 	}
 }

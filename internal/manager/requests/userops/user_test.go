@@ -110,7 +110,8 @@ func TestDeletedUserCannotMakeCalls(t *testing.T) {
 		t.Fatal(err)
 	}
 	Refused(t, list(), connect.CodeUnauthenticated, "warrenctl user create")
-	_, err := warrenv1connect.NewMembershipServiceClient(rpc.NewClient(r.OverTLS(vera), r.URL())).Renew(t.Context(), &warrenv1.RenewRequest{Certificate: NewRequest(t, vera.Key())})
+	membership := warrenv1connect.NewMembershipServiceClient(rpc.NewClient(r.OverTLS(vera), r.URL()))
+	_, err := membership.Renew(t.Context(), &warrenv1.RenewRequest{Certificate: NewRequest(t, vera.Key())})
 	Refused(t, err, connect.CodeUnauthenticated)
 	_, err = root.DeleteUser(t.Context(), &warrenv1.DeleteUserRequest{Name: "vera"})
 	Refused(t, err, connect.CodeNotFound, "warrenctl user ls")
@@ -179,6 +180,7 @@ func TestUserCertificateExpiresBeforeCA(t *testing.T) {
 
 func TestRenewWithoutCertificateRefused(t *testing.T) {
 	r := ServeTLS(t)
-	_, err := warrenv1connect.NewMembershipServiceClient(rpc.NewClient(r.Locally(nil), "http://manager")).Renew(t.Context(), &warrenv1.RenewRequest{Certificate: NewRequest(t, NewKey(t))})
+	membership := warrenv1connect.NewMembershipServiceClient(rpc.NewClient(r.Locally(nil), "http://manager"))
+	_, err := membership.Renew(t.Context(), &warrenv1.RenewRequest{Certificate: NewRequest(t, NewKey(t))})
 	Refused(t, err, connect.CodeFailedPrecondition, "nothing to renew")
 }
