@@ -94,7 +94,7 @@ updates() {
 	case $installer in
 	apt-get) apt-get -s -q upgrade --with-new-pkgs | awk '/^Inst [^ ]+ \[/ { print $2 }' ;;
 	dnf) dnf -q -y repoquery --upgrades --qf '%{name}\n' ;;
-	zypper) zypper -q -n --xmlout list-updates | sed -n 's/.*<update [^>]*\bname="\([^"]*\)".*/\1/p' ;;
+	zypper) zypper -q -n --xmlout list-updates | grep -o '<update [^>]*' | sed 's/.* name="\([^"]*\)".*/\1/' ;;
 	esac | grep . | grep -vxE "$(echo $own | tr ' ' '|')" | sort -u
 }
 

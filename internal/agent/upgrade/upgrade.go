@@ -36,8 +36,9 @@ const (
 	endedFile     = "ended"
 )
 
-// shownLines is how many lines of the package manager's output an error contains.
-const shownLines = 5
+// shownLines is how many lines of the package manager's output an error contains. zypper ends with
+// five lines that do not name the cause.
+const shownLines = 12
 
 // Machine upgrades the packages of this machine.
 type Machine struct {
