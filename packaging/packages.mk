@@ -68,7 +68,10 @@ build/apt.done: build/documents.done | $(after-setup)
 	@$(call timed,packages,$(call build-packages,$(HOST),build/packages); $(call test-repository,build/packages,build/apt))
 	@touch $@
 
-test-packages: host-packages build/next.done build/apt-0.2.0.done build/apt-0.3.0.done
+test-packages: host-packages build/next.done build/apt-0.2.0.done build/apt-0.3.0.done tools-image
+
+tools-image: setup
+	@$(SUDO) ./test/machine/toolsimage.sh
 
 # To upgrade to: a release of the same source with a later version, which knows one more format of the
 # daemons' data and has one more line in their configuration files. build/apt-next has both versions.

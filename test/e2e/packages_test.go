@@ -59,15 +59,58 @@ func TestInstalledPackages(t *testing.T) {
 	all["stored"] = tell(putStoredData)
 	all["publish"] = publishRelease
 	all["rpm"] = runRPM
+	all["rpms"] = tell(putRPMs)
 	all["dnf"] = runDNF
 	all["ansible"] = runAnsible
 	all["cloud-init"] = runCloudInit
 	testscript.Run(t, testscript.Params{
 		Dir:                "packages",
 		RequireUniqueNames: true,
-		Setup:              func(env *testscript.Env) error { return newStory(ctx, env, machine.Options{}, images) },
-		Cmds:               all,
+		Setup: func(env *testscript.Env) error {
+			options, err := machinesFor(ctx, env)
+			if err != nil {
+				return err
+			}
+			return newStory(ctx, env, options, images)
+		},
+		Cmds: all,
 	})
+}
+
+// machinesFor returns the options of a script's machines. Scripts whose names begin with "tools-" get
+// machines with dnf, zypper, needrestart and firewalls.
+func machinesFor(ctx context.Context, env *testscript.Env) (machine.Options, error) {
+	if !strings.HasPrefix(filepath.Base(env.WorkDir), "script-tools-") {
+		return machine.Options{}, nil
+	}
+	path, err := exec.CommandContext(ctx, "../machine/toolsimage.sh", "--path").Output()
+	root := strings.TrimSpace(string(path))
+	if _, missing := os.Stat(root); err != nil || missing != nil {
+		return machine.Options{}, fmt.Errorf("run \"make test-packages\" first: %w", errors.Join(err, missing))
+	}
+	return machine.Options{Root: root}, nil
+}
+
+// putRPMs runs the script command "rpms M...". It copies the .rpm packages that are being tested to
+// /root/rpms on the machines, and those of the later release to /root/next.
+func putRPMs(s *story, names []string) error {
+	for _, name := range names {
+		m, err := s.machine(name)
+		if err != nil {
+			return err
+		}
+		for to, pattern := range map[string]string{"/root/rpms": packages + "/*.rpm", "/root/next": packagesOfNext + "/*.rpm"} {
+			files, err := filepath.Glob(pattern)
+			err = errors.Join(err, os.Mkdir(m.HostPath(to), 0o755))
+			for _, file := range files {
+				err = errors.Join(err, copyProgram(filepath.Join(m.HostPath(to), filepath.Base(file)), file))
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // addRepository configures machines so that apt installs packages only from one repository. It
