@@ -83,8 +83,18 @@ check: bin/golangci-lint ## Lint and test the packages that you changed and thos
 
 include test/tests.mk
 
-test-kernel: SETUP := --kernel
-test-kernel: host-packages bin/gotestsum ## Run what needs a kernel of its own (cgroup v2, WireGuard, NFS, CIFS, TPM) in QEMU; RUN=regexp
+test-kernel: ## Run what needs a kernel of its own (cgroup v2, WireGuard, NFS, CIFS, TPM, arm64) in QEMU; RUN=regexp or RUN=arm64
+	@[ '$(RUN)' = arm64 ] || $(MAKE) test-kernel-amd64
+	@[[ ! arm64 =~ $$(echo '$(RUN)') ]] || $(MAKE) test-kernel-arm64
+
+test-kernel-arm64: SETUP := --arm64
+test-kernel-arm64: setup packaged
+	@$(call timed,arm64 packages,export COMPRESSION=gzip:1; $(call build-packages,arm64,build/packages-arm64))
+	@$(COMPILE) -o build/test-kernel ./test/kernel
+	@build/test-kernel -arm64 -packages build/packages-arm64 -dir build/kernel-arm64 -image "$$(./test/kernel/arm64image.sh --path)"
+
+test-kernel-amd64: SETUP := --kernel
+test-kernel-amd64: host-packages bin/gotestsum
 	@$(COMPILE) -o build/test-kernel ./test/kernel
 	@bin/gotestsum --format testname --raw-command -- go tool test2json -t -p test/kernel \
 		build/test-kernel -run '$(RUN)' -image "$$(./test/kernel/diskimage.sh --path)"

@@ -6,6 +6,7 @@
 #   setup.sh              install what all tests need, except those of test/kernel
 #   setup.sh --machines   install only what test machines need, which is enough for the demo
 #   setup.sh --kernel     also install QEMU, and build a disk with Debian's kernel for test/kernel
+#   setup.sh --arm64      the same for the arm64 machine of test/kernel
 set -euo pipefail
 PATH=$PATH:/usr/sbin:/sbin
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -49,13 +50,20 @@ if [ "${1:-}" != --machines ]; then
 fi
 
 root=$("$here/machine/rootimage.sh" --path)
-kernel=
+kernel= builder=
 if [ "${1:-}" = --kernel ]; then
 	want qemu-system-x86_64 qemu-system-x86
 	want swtpm swtpm
 	want mkfs.ext4 e2fsprogs
-	kernel=$("$here/kernel/diskimage.sh" --path)
+	builder=$here/kernel/diskimage.sh
+elif [ "${1:-}" = --arm64 ]; then
+	want qemu-system-aarch64 qemu-system-arm
+	want mkfs.ext4 e2fsprogs
+	want depmod kmod
+	want cpio cpio
+	builder=$here/kernel/arm64image.sh
 fi
+[ -z "$builder" ] || kernel=$("$builder" --path)
 if [ ${#packages[@]} = 0 ] && [ -e "$root" ] && [ -e "${kernel:-$root}" ]; then
 	exit 0
 fi
@@ -91,4 +99,4 @@ fi
 modprobe --all --quiet overlay bridge br_netfilter veth tun nf_tables wireguard 2>/dev/null || true
 
 "$here/machine/rootimage.sh"
-[ -z "$kernel" ] || "$here/kernel/diskimage.sh"
+[ -z "$builder" ] || "$builder"

@@ -34,11 +34,7 @@ const wireguardPackage, wireguardName = "internal/agent/overlay/wireguard", "wir
 // into a folder. buildDrive must run in the root folder of the checkout. It adds only the scripts
 // whose names match the regular expression `chosen`. If the expression matches "wireguard", it also
 // adds the tests of WireGuard.
-func buildDrive(ctx context.Context, path, packageDir string, chosen *regexp.Regexp) (err error) {
-	packages, err := findPackages(packageDir)
-	if err != nil {
-		return err
-	}
+func buildDrive(ctx context.Context, path, packageDir string, chosen *regexp.Regexp) error {
 	scripts, err := chooseScripts(chosen)
 	if err != nil {
 		return err
@@ -66,7 +62,16 @@ func buildDrive(ctx context.Context, path, packageDir string, chosen *regexp.Reg
 		}
 		contents = append(contents, test)
 	}
+	return writeDrive(path, packageDir, "amd64", contents, scripts)
+}
 
+// writeDrive writes the second drive: the files `contents`, the packages of an architecture in the
+// folder "packages", and the scripts in their folders.
+func writeDrive(path, packageDir, arch string, contents, scripts []string) (err error) {
+	packages, err := findPackages(packageDir, arch)
+	if err != nil {
+		return err
+	}
 	file, err := os.Create(path)
 	if err != nil {
 		return err
@@ -94,11 +99,11 @@ func buildDrive(ctx context.Context, path, packageDir string, chosen *regexp.Reg
 }
 
 // findPackages returns the package files that the machine must install, one for each of Warren's
-// programs. The machine's architecture is amd64.
-func findPackages(dir string) ([]string, error) {
+// programs.
+func findPackages(dir, arch string) ([]string, error) {
 	var packages []string
 	for _, program := range cluster.Programs {
-		found, err := filepath.Glob(filepath.Join(dir, program+"_*_amd64.deb"))
+		found, err := filepath.Glob(filepath.Join(dir, program+"_*_"+arch+".deb"))
 		if err != nil {
 			return nil, err
 		}

@@ -11,6 +11,8 @@
 // scripts (package guest). The machine sends the output of this test through a port. The output of
 // its console is written to a file.
 //
+// With -arm64, it boots an arm64 machine instead, which installs the packages and starts a service.
+//
 // Start with run, below. Then read drive.go, which creates the second drive, and vm.go, which boots
 // the machine and reads the output.
 package main
@@ -45,6 +47,7 @@ func run() error {
 	image := flag.String("image", "", "`directory` of the machine's disk and kernel, as diskimage.sh built it")
 	packageDir := flag.String("packages", "build/packages", "`directory` of the .deb packages of warren-manager, warren-agent and warrenctl")
 	workDir := flag.String("dir", "build/kernel", "`directory` for the second drive and what the console says")
+	arm64 := flag.Bool("arm64", false, "boot an arm64 machine, as arm64image.sh built it, and run guest/arm64.sh")
 	flag.Parse()
 	chosen, err := regexp.Compile(*pattern)
 	if err != nil {
@@ -67,7 +70,12 @@ func run() error {
 		console: filepath.Join(*workDir, "console.log"),
 		tpm:     filepath.Join(*workDir, "tpm"),
 	}
-	if err := buildDrive(ctx, vm.drive, *packageDir, chosen); err != nil {
+	if vm.arm64 = *arm64; vm.arm64 {
+		err = writeDrive(vm.drive, *packageDir, "arm64", []string{guestPackage + "/arm64.sh"}, nil)
+	} else {
+		err = buildDrive(ctx, vm.drive, *packageDir, chosen)
+	}
+	if err != nil {
 		return fmt.Errorf("write the tests and packages to the second drive: %w", err)
 	}
 	return vm.run(ctx, os.Stdout)

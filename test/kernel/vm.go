@@ -25,6 +25,7 @@ type vm struct {
 	drive   string // file with its second drive
 	console string // file for the output of its serial console
 	tpm     string // folder for the data of its TPM
+	arm64   bool   // the machine has an arm64 processor, and no TPM
 }
 
 // endWord is the start of the last line that the machine sends. The exit status of the test follows
@@ -41,14 +42,17 @@ func (v vm) run(ctx context.Context, output io.Writer) error {
 	start := time.Now()
 	fmt.Fprintln(os.Stderr, "booting; its console speaks in", v.console)
 	var complaints bytes.Buffer
-	tpm, stopTPM, err := v.startTPM(ctx)
-	if err != nil {
-		return err
-	}
-	defer stopTPM()
-	qemu := exec.CommandContext(ctx, "qemu-system-x86_64", v.arguments()...)
+	command := v.command()
+	qemu := exec.CommandContext(ctx, command[0], command[1:]...)
 	qemu.Stderr = &complaints
-	qemu.ExtraFiles = []*os.File{tpm}
+	if !v.arm64 {
+		tpm, stopTPM, err := v.startTPM(ctx)
+		if err != nil {
+			return err
+		}
+		defer stopTPM()
+		qemu.ExtraFiles = []*os.File{tpm}
+	}
 	port, err := qemu.StdoutPipe()
 	if err != nil {
 		return err
@@ -104,33 +108,39 @@ func (v vm) startTPM(ctx context.Context) (connection *os.File, stop func(), err
 	}, nil
 }
 
-// arguments returns the command line for QEMU. QEMU emulates the processors. Hardware
+// command returns the command line for QEMU. QEMU emulates the processors. Hardware
 // virtualisation would be faster, but it is not available everywhere, and the tests should find the
 // same machine everywhere.
-func (v vm) arguments() []string {
+func (v vm) command() []string {
+	console, machine := "ttyS0", []string{
+		"qemu-system-x86_64", "-cpu", "max",
+		"-chardev", fmt.Sprintf("socket,id=tpm,fd=%d", firstExtraFile),
+		"-tpmdev", "emulator,id=tpm,chardev=tpm",
+		"-device", "tpm-tis,tpmdev=tpm",
+	}
+	if v.arm64 { // the processor of AWS's Graviton2; "max" has pointer authentication, which is slow to emulate
+		console, machine = "ttyAMA0", []string{"qemu-system-aarch64", "-machine", "virt", "-cpu", "neoverse-n1"}
+	}
 	kernel := []string{
-		"root=/dev/vda", "rw", "console=ttyS0",
+		"root=/dev/vda", "rw", "console=" + console,
 		"panic=-1",        // ends the run immediately
 		"no_timer_check",  // on a busy machine, the emulated timer can be too late for this check
 		"mitigations=off", // slow to emulate, and there are no users to isolate
 		"systemd.journald.forward_to_console=yes", // the daemons' logs, together with the kernel's
 	}
-	return []string{
-		"-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "2", "-m", "1536",
+	return append(machine,
+		"-accel", "tcg,thread=multi", "-smp", "2", "-m", "1536",
 		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none",
 		"-kernel", filepath.Join(v.image, "vmlinuz"),
 		"-initrd", filepath.Join(v.image, "initrd.img"),
 		"-append", strings.Join(kernel, " "),
-		"-serial", "file:" + v.console,
-		"-drive", "if=virtio,format=raw,snapshot=on,cache=unsafe,file=" + filepath.Join(v.image, "disk.img"),
-		"-drive", "if=virtio,format=raw,readonly=on,file=" + v.drive,
+		"-serial", "file:"+v.console,
+		"-drive", "if=virtio,format=raw,snapshot=on,cache=unsafe,file="+filepath.Join(v.image, "disk.img"),
+		"-drive", "if=virtio,format=raw,readonly=on,file="+v.drive,
 		"-device", "virtio-serial",
 		"-chardev", "file,id=results,path=/dev/stdout",
 		"-device", "virtserialport,chardev=results,name=results",
-		"-chardev", fmt.Sprintf("socket,id=tpm,fd=%d", firstExtraFile),
-		"-tpmdev", "emulator,id=tpm,chardev=tpm",
-		"-device", "tpm-tis,tpmdev=tpm",
-	}
+	)
 }
 
 var errCutShort = errors.New("the test in the machine did not end")
