@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/outbound"
 	"github.com/cuemby/warren/internal/texts"
 )
 
@@ -79,10 +80,11 @@ type repository struct {
 // repositoryURL checks the URL of a repository, and returns it without a slash at its end.
 func repositoryURL(address string) (string, error) {
 	u, err := url.Parse(address)
-	if err != nil {
+	ambiguous := outbound.AmbiguousURL(address) // the parser's error would quote a part of the password
+	if err != nil && !ambiguous {
 		return "", failure.Usagef("--packages: the URL is wrong: %w", errors.Unwrap(err)) // the rest can contain a password
 	}
-	if u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+	if ambiguous || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
 		return "", failure.Usagef("--packages: the URL contains a password or a query, which every user of the machines and of the cluster could read: " +
 			"configure this repository on the machines yourself, and give --packages repositories")
 	}

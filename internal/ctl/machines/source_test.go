@@ -31,6 +31,8 @@ func TestSourceRefusesWrongValues(t *testing.T) {
 		{Source{Packages: dir, PackagesKey: key}, "--packages-key is for a repository"},
 		{Source{Packages: "http://packages.example"}, "the key of the repository http://packages.example cannot be trusted"},
 		{Source{Packages: "https://me:secret@packages.example", PackagesKey: key}, "--packages: the URL contains a password"},
+		{Source{Packages: "https://me:secret/x@packages.example", PackagesKey: key}, "--packages: the URL contains a password"},
+		{Source{Packages: "https://me:12/secret@packages.example", PackagesKey: key}, "--packages: the URL contains a password"},
 		{Source{Packages: "https://packages.example?token=secret", PackagesKey: key}, "--packages: the URL contains a password"},
 		{Source{Packages: "https://packages.example", PackagesKey: binary}, "the key of the repository is not an OpenPGP key"},
 		{Source{Packages: "http://", PackagesKey: key}, "--packages: the URL is incomplete"},
