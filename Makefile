@@ -107,6 +107,7 @@ bench: setup build ## Measure the speed (RUN=regexp or RUN=. for all benchmarks,
 
 lint: bin/buf bin/golangci-lint $(PAGE)/node_modules ## Check format, style, the API's rules and its compatibility, generated code
 	@echo "golangci-lint";   $(BACKGROUND) bin/golangci-lint run --allow-serial-runners
+	@echo "long lines";      go run ./test/longlines
 	@echo "buf";             bin/buf lint; bin/buf format --diff --exit-code --path proto/warren
 	@# The API and the stored formats of the released commit 80cac161, which contains those of 9caa48d: run
 	@# `buf build --exclude-source-info -o tools/released-api.binpb.gz` in that commit.
