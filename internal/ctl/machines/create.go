@@ -344,7 +344,8 @@ func (c *Creation) checkContext(cluster string) (known bool, err error) {
 	case err != nil:
 		return false, nil //nolint:nilerr // there is no such context
 	case cluster == "" || existing.Identity().Cluster != cluster:
-		return false, failure.Usagef("nothing was changed: there is a context %s for another cluster: choose another name with --name, or run `warrenctl context rm %s`", c.Name, c.Name)
+		return false, failure.Usagef("nothing was changed: there is a context %s for another cluster: "+
+			"choose another name with --name, or run `warrenctl context rm %s`", c.Name, c.Name)
 	}
 	return true, nil
 }
@@ -362,7 +363,8 @@ func (c *Creation) keep(ctx context.Context, group *remote, first *Machine) erro
 		name = cmp.Or(name, "admin")
 	}
 	if group.plan != nil {
-		group.plan.Here("create a user, and a context for the cluster", first.Remote(UserCommand(name))+" | warrenctl context import --name "+texts.ShellWord(c.Name)+" --use -")
+		group.plan.Here("create a user, and a context for the cluster",
+			first.Remote(UserCommand(name))+" | warrenctl context import --name "+texts.ShellWord(c.Name)+" --use -")
 		return nil
 	}
 	text, err := first.User(ctx, name)

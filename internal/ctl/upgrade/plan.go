@@ -49,7 +49,8 @@ func clusterProblems(cluster *warrenv1.GetClusterResponse, nodes []*warrenv1.Nod
 	}
 	for _, e := range nodes {
 		if now := e.GetNode().GetStatus().GetState(); now != warrenv1.NodeState_NODE_STATE_READY {
-			problems = append(problems, "node "+view.NodeName(e.GetNode())+" is "+strings.ToLower(view.NodeState(now))+": see `warrenctl why node "+view.NodeName(e.GetNode())+"`")
+			name := view.NodeName(e.GetNode())
+			problems = append(problems, "node "+name+" is "+strings.ToLower(view.NodeState(now))+": see `warrenctl why node "+name+"`")
 		}
 	}
 	for _, e := range services {
