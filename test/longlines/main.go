@@ -36,6 +36,8 @@ type line struct {
 
 var (
 	generated = regexp.MustCompile(`(?m)^// Code generated .* DO NOT EDIT\.$`)
+	// structTag does not count, because Go cannot split it. Tags contain the help texts of flags.
+	structTag = regexp.MustCompile(" +`\\w+:\".*\"`")
 	// ignored matches spaces, and what stands before a dot, such as the name of a package.
 	ignored = regexp.MustCompile(`\s+|\w+\.`)
 )
@@ -56,7 +58,11 @@ func longLines(files fs.FS) (long []line, err error) {
 			return err
 		}
 		for i, text := range strings.Split(string(content), "\n") {
-			if columns := utf8.RuneCountInString(strings.TrimSuffix(text, "\r")); columns > maxColumns {
+			code := strings.TrimSuffix(text, "\r")
+			if len(code) > maxColumns {
+				code = structTag.ReplaceAllString(code, "")
+			}
+			if columns := utf8.RuneCountInString(code); columns > maxColumns {
 				sum := sha256.Sum256([]byte(strings.ToLower(ignored.ReplaceAllString(text, ""))))
 				long = append(long, line{name, i + 1, columns, fmt.Sprintf("%x", sum[:4])})
 			}
