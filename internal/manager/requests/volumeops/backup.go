@@ -146,7 +146,8 @@ func chooseCopy(s state.Snapshot, volume *warrenv1.Volume, ref string) (*warrenv
 		return nil, refusal.NotPossible("%s has no copy of volume %s: the data is on %s", requests.NodeName(node), name, strings.Join(hosts, ", "))
 	}
 	if len(copies) > 1 {
-		return nil, refusal.Errorf(refusal.Mistake, "volume %s has different copies on %s: choose one with --node", name, strings.Join(hosts, ", "))
+		return nil, refusal.Errorf(refusal.Mistake, "volume %s has different copies on %s: choose one with --node; "+
+			"or, as for a schedule without --node, delete the outdated copy: `warrenctl volume rm %[1]s --node NODE`", name, strings.Join(hosts, ", "))
 	}
 	if len(copies) == 0 {
 		return nil, nil
