@@ -32,6 +32,7 @@ func TestCheckDriverOptions(t *testing.T) {
 		{"fluentd", Options{"fluentd-async": "maybe"}, `fluentd-async: "maybe" must be true or false`},
 		{"loki", Options{"loki-url": "https://u:secret@loki/loki/api/v1/push", "loki-external-labels": "job=x,name={{.Name}}"}, ""},
 		{"loki", Options{"loki-url": "u:secret@loki"}, "loki-url: the value must be an address"},
+		{"loki", Options{"loki-url": "https://u:p@ss/word@loki/push"}, "loki-url: the value is ambiguous"},
 		{"splunk", Options{"splunk-url": "https://splunk:8088"}, "splunk needs the option splunk-token"},
 		{"splunk", Options{"splunk-url": "https://splunk:8088/x", "splunk-token": "t"}, "splunk-url:"},
 		{"journald", Options{"env-regex": "("}, `env-regex: "(" is not a regular expression`},

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/cuemby/warren/internal/inputlimit"
+	"github.com/cuemby/warren/internal/outbound"
 )
 
 // Options are the options of a driver. The methods ignore wrong values, which Check refuses.
@@ -139,7 +140,11 @@ func address(schemes ...string) func(string) error {
 }
 
 func checkURL(text string) error {
-	if u, err := url.Parse(text); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+	u, err := url.Parse(text)
+	if outbound.AmbiguousURL(text) && (err != nil || u.User != nil) { // errors would show a part of the password as the host
+		return errors.New("is ambiguous: " + outbound.EscapeLogin)
+	}
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return errors.New("must be an address such as https://logs.example.com:3100")
 	}
 	return nil
