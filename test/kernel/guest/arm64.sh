@@ -11,8 +11,10 @@ exec >"$(ls /dev/vport*)" 2>&1
 	ip address add 192.0.2.1/24 dev eth0
 	ip link set eth0 up
 	ip link set peer0 up
-	# dpkg does not know the packages that arm64image.sh has unpacked.
-	dpkg --force-depends --install packages/*.deb >dpkg.log 2>&1 || { cat dpkg.log; exit 1; }
+	# dpkg does not know the packages that arm64image.sh has unpacked. Without dependencies, it would
+	# configure warren-ingress too early, so this package is left out.
+	dpkg --force-depends --install packages/warrenctl_*.deb packages/warren-manager_*.deb packages/warren-agent_*.deb \
+		>dpkg.log 2>&1 || { cat dpkg.log; exit 1; }
 	warrenctl cluster create --node-grace 1m # the emulated machine is slow
 	warrenctl version
 
