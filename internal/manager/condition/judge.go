@@ -35,6 +35,9 @@ type Judge struct {
 
 type cache struct {
 	own map[string]*warrenv1.Condition // by the id of the service: see Judge.own
+	// lostCopies reports whether a schedule is paused because a volume has lost its data. It is nil until
+	// it is needed.
+	lostCopies *bool
 	// Both indexes are nil until they are needed.
 	dependents map[string][]*warrenv1.Service // by the name in depends_on
 	stacks     map[string][]*warrenv1.Service // by the name of the stack

@@ -188,6 +188,13 @@ func (s Judge) withoutNode(t *warrenv1.Task, copies ...*warrenv1.VolumeCopy) str
 
 // dataCauses adds a cause for each volume of a task that has lost its data.
 func (s Judge) dataCauses(all *causes, t *warrenv1.Task) {
+	if s.known.lostCopies == nil {
+		paused := func(schedule *warrenv1.Schedule) bool { return schedule.GetLostCopy() != nil }
+		s.known.lostCopies = new(slices.ContainsFunc(slices.Collect(s.Schedules()), paused))
+	}
+	if !*s.known.lostCopies { // the usual case, in which lists need not look up the volumes of each task
+		return
+	}
 	for _, c := range s.copiesOf(t) {
 		if lost, is := s.emptiedCause(c); is {
 			lost.objects, lost.noun = []string{s.TaskName(t)}, "task"

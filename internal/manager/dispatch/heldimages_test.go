@@ -164,7 +164,8 @@ func TestNodesAreToldWhichImagesToKeep(t *testing.T) {
 		}
 		statetest.Remove(t, r.store, state.Key{Table: statev1.Table_TABLE_NODE, ID: "n3"})
 		causes = r.d.ImageCauses(r.store.Snapshot(), r.store.Snapshot().Service("web"), now)
-		if len(causes) != 1 || !strings.Contains(causes[0].GetMessage(), "only node n1 has the image app:1") || !strings.Contains(causes[0].GetRemedy(), "n2 cannot keep a copy: no room") {
+		if len(causes) != 1 || !strings.Contains(causes[0].GetMessage(), "only node n1 has the image app:1") ||
+			!strings.Contains(causes[0].GetMessage(), "n2 cannot keep a copy: no room") {
 			t.Errorf("got %v", causes)
 		}
 	})

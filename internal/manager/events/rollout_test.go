@@ -180,7 +180,7 @@ func TestNodeDrainEventNamesUser(t *testing.T) {
 		n.Spec.DrainDeadline = timestamppb.New(statetest.Epoch)
 	})
 	got := events.From(statetest.New(t).Snapshot(), state.Change{Before: statetest.Node("n1"), After: drained}, statetest.Epoch)
-	if len(got) == 0 || got[0].GetBy() != "anna" || got[0].GetMessage() != "node n1 is being drained; tasks that are left at 2000-01-01T00:00:00Z are stopped" {
+	if len(got) == 0 || got[0].GetBy() != "anna" || got[0].GetMessage() != "node n1 is being drained; tasks that are left at 2000-01-01 00:00:00 UTC are stopped" {
 		t.Errorf("told %v", got)
 	}
 }
