@@ -15,7 +15,10 @@ exec >"$(ls /dev/vport*)" 2>&1
 	# configure warren-ingress too early, so this package is left out.
 	dpkg --force-depends --install packages/warrenctl_*.deb packages/warren-manager_*.deb packages/warren-agent_*.deb \
 		>dpkg.log 2>&1 || { cat dpkg.log; exit 1; }
-	warrenctl cluster create --node-grace 1m # the emulated machine is slow
+	warrenctl cluster init --node-grace 1m >/dev/null # the emulated machine is slow
+	warrenctl cluster join-token --quiet worker | warrenctl cluster join --token - 192.0.2.1:7420
+	# The agent may need a while to connect, and only a ready node accepts an image.
+	for _ in $(seq 60); do warrenctl node ls | grep -q Ready && break || sleep 2; done
 	warrenctl version
 
 	# An image with only the machine's busybox, in the format of "docker save".
