@@ -101,9 +101,13 @@ type SystemDf struct {
 
 // Help returns the text below the usage line.
 func (SystemDf) Help() string {
-	return "FREE, OF, USED, INODES and NOT WARREN'S describe DISK: the fullest of the file systems to which the agent and containerd write. The other columns count all file systems; --disks shows what is on which. " +
+	return "FREE, OF, USED, INODES and NOT WARREN'S describe DISK: the fullest of the file systems to which " +
+		"the agent and containerd write. The other columns count all file systems; --disks shows what is on which. " +
 		"RECLAIMABLE is the size of unused images, which `warrenctl system prune` removes. " +
-		"CONTAINERS: files that containers wrote. VOLUMES: volumes with a name. OUTPUT: logs of the tasks. OLD OUTPUT: the part of OUTPUT from tasks that do not exist any more, which the node deletes if the disk is almost full. DATA: other files of the agent. The files of a manager and of backups count as Warren's only in their default folders.\n\n" +
+		"CONTAINERS: files that containers wrote. VOLUMES: volumes with a name. OUTPUT: logs of the tasks. OLD " +
+		"OUTPUT: the part of OUTPUT from tasks that do not exist any more, which the node deletes if the disk is " +
+		"almost full. DATA: other files of the agent. The files of a manager and of backups count as Warren's " +
+		"only in their default folders.\n\n" +
 		"Examples:\n\n    warrenctl system df\n    warrenctl system df --node n1 --images\n    warrenctl system df --node n1 --disks"
 }
 
@@ -209,7 +213,10 @@ type SystemPrune struct {
 
 // Help returns the text below the usage line.
 func (SystemPrune) Help() string {
-	return "Removes images from the nodes, and nothing else: all images that no task on the node uses, except the copies that the cluster keeps of pushed images and of those that services need. After that, a rollback must pull the images of earlier revisions again. Images that you have imported into containerd's namespace warren are removed too, but not the images of Docker. " +
+	return "Removes images from the nodes, and nothing else: all images that no task on the node uses, except " +
+		"the copies that the cluster keeps of pushed images and of those that services need. After that, a " +
+		"rollback must pull the images of earlier revisions again. Images that you have imported into " +
+		"containerd's namespace warren are removed too, but not the images of Docker. " +
 		"This command is rarely necessary: agents remove images a day after their last use, or earlier when the disk is nearly full (--image-retention of warren-agent).\n\n" +
 		"Examples:\n\n    warrenctl system prune --dry-run\n    warrenctl system prune --node n1 -f"
 }

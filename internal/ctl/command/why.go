@@ -25,7 +25,9 @@ type Why struct {
 
 // Help returns the text below the usage line.
 func (Why) Help() string {
-	return "Shows the desired and the actual state, the causes of a difference with remedies, and what happened. Without a type, the command looks for a service with this name, then for a task, a node, a schedule, a stack, a volume and a manager.\n\n" +
+	return "Shows the desired and the actual state, the causes of a difference with remedies, and what " +
+		"happened. Without a type, the command looks for a service with this name, then for a task, a node, a " +
+		"schedule, a stack, a volume and a manager.\n\n" +
 		"Examples:\n\n    warrenctl why web\n    warrenctl why task web.3 -o json\n    warrenctl why node n2\n    warrenctl why stack shop --check"
 }
 

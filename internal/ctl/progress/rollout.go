@@ -146,7 +146,8 @@ func (t *Tracker) decideRollout() bool {
 			what = "the rollback is paused"
 		}
 		t.verdict, t.rests, t.gist = Stuck, true, withWhy(what, r)
-		t.why = t.gist + fmt.Sprintf(" (%s); see `warrenctl why service %s`, then continue with `warrenctl service resume %s` or %s", t.Counts(), name, name, t.wayBack())
+		t.why = t.gist + fmt.Sprintf(" (%s); see `warrenctl why service %s`, then continue with "+
+			"`warrenctl service resume %s` or %s", t.Counts(), name, name, t.wayBack())
 		if next := t.afterFailure(r); next != "" {
 			t.why = t.gist + next
 		}

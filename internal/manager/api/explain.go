@@ -158,7 +158,8 @@ func explainAny(s state.Snapshot, kind warrenv1.EventObject, ref string, events 
 	}
 	switch {
 	case kind != warrenv1.EventObject_EVENT_OBJECT_UNSPECIFIED:
-		return nil, refusal.Invalid(reason.NewProblem("object", "only services, tasks, nodes, schedules, stacks, volumes and managers can be explained: use one of these kinds, or remove it", "object"))
+		return nil, refusal.Invalid(reason.NewProblem("object", "only services, tasks, nodes, schedules, stacks, "+
+			"volumes and managers can be explained: use one of these kinds, or remove it", "object"))
 	case ambiguous != nil:
 		return nil, ambiguous
 	}

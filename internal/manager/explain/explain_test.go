@@ -246,7 +246,8 @@ func TestExplainServiceListsCauses(t *testing.T) {
 		"drained node whose tasks no other node can start": {web(2), []state.Object{
 			node("n1", drained), node("n2"), task(1), task(2),
 			task(1, rejectedAt(2*time.Second)), task(1, rejectedAt(time.Second)), task(2, rejectedAt(time.Second)),
-		}, []string{"each of 2 tasks must leave node n1, which is drained, but its replacement failed: cannot be started: mount /data: /srv does not exist on this node; tried again at 01:00:01 UTC"}, "create it on node n2"},
+		}, []string{"each of 2 tasks must leave node n1, which is drained, but its replacement failed: cannot be " +
+			"started: mount /data: /srv does not exist on this node; tried again at 01:00:01 UTC"}, "create it on node n2"},
 		"drain that was cancelled after failures": {web(1), []state.Object{node("n1"), node("n2"), task(1), task(1, rejectedAt(time.Second))}, nil, ""},
 		"start-first with a port of the node": {web(1, publishes, startFirst), []state.Object{node("n1"), old(1), task(1, waits(portTaken, warrenv1.NodeFilter_NODE_FILTER_PORT)), ofPort(1), ofPort(2)},
 			[]string{"web.1: " + portTaken}, "let the old task stop before the new one starts: `warrenctl service update web --update-order stop-first`; or add a node"},
@@ -571,7 +572,8 @@ func TestExplainNodeListsCauses(t *testing.T) {
 		want           []string
 	}{
 		"well": {node("n1"), []state.Object{task(1)}, "ready, takes tasks", "ready since 00:00:00 UTC, 1 task", nil},
-		"down": {node("n1", is(warrenv1.NodeState_NODE_STATE_DOWN)), nil, "ready, takes tasks", "down since 00:50:00 UTC, 0 tasks", []string{"has not answered since 00:50:00 UTC: not heard of for 3.5s"}},
+		"down": {node("n1", is(warrenv1.NodeState_NODE_STATE_DOWN)), nil, "ready, takes tasks", "down since 00:50:00 UTC, 0 tasks",
+			[]string{"has not answered since 00:50:00 UTC: not heard of for 3.5s"}},
 		"drained": {node("n1", drained, func(n *warrenv1.Node) { n.Spec.DrainDeadline = timestamppb.New(now.Add(time.Hour)) }), []state.Object{
 			node("n2"),
 			task(1), task(1, waits(noRoom, warrenv1.NodeFilter_NODE_FILTER_DRAINED, warrenv1.NodeFilter_NODE_FILTER_CPU), func(t *warrenv1.Task) { t.Meta.Id = "next1" }),

@@ -250,7 +250,8 @@ func (h *Handler) remove(s state.Snapshot, t *state.Transaction, call requests.C
 		return nil, err
 	}
 	if now := node.GetStatus().GetState(); now != warrenv1.NodeState_NODE_STATE_DOWN && !req.GetForce() {
-		return nil, refusal.Errorf(refusal.NotPossibleNow, "%s is %s, not down: stop its warren-agent if it still runs, and wait until the node is down, or use --force", requests.NodeName(node), texts.Enum(now))
+		return nil, refusal.Errorf(refusal.NotPossibleNow, "%s is %s, not down: stop its warren-agent if it still "+
+			"runs, and wait until the node is down, or use --force", requests.NodeName(node), texts.Enum(now))
 	}
 	lost := onlyCopies(s, node.GetMeta().GetId())
 	warnings := slices.Concat(lostData(condition.New(s, call.Now), node, lost), h.lostImages(s, node), remainingManager(s, node))
