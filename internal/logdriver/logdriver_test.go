@@ -21,7 +21,7 @@ func TestCheckDriverOptions(t *testing.T) {
 		{"syslog", Options{"syslog-address": "unix://"}, `syslog-address: "unix://" must contain the path of a socket`},
 		{"syslog", Options{"syslog-address": "udp://"}, `syslog-address: "udp://" must consist of a host and a port`},
 		{"syslog", Options{"syslog-facility": "local9"}, `syslog-facility: "local9" must be a facility`},
-		{"syslog", Options{"syslog-tag": "x"}, `syslog has no option syslog-tag: its options are container-name, env, env-regex, labels, labels-regex, max-file, max-lines-per-second, max-size, syslog-address, syslog-facility`},
+		{"syslog", Options{"syslog-tag": "x"}, `syslog has no option syslog-tag: its options are container-name, env, env-regex, labels, labels-regex, max-file`},
 		{"syslog", Options{"tag": "{{.Nmae}}"}, `tag: "{{.Nmae}}" is not a template`},
 		{"syslog", Options{"tag": "{{range 9}}x{{end}}"}, `tag: "{{range 9}}x{{end}}" is not a template`},
 		{"syslog", Options{"syslog-tls-key": "key.pem"}, `syslog-tls-key: "key.pem" must be the absolute path`},
