@@ -35,6 +35,7 @@ var actions = []action{
 	{"deploy-etcd", stack, nil, deployEtcd},
 	{"crashing-deploy", stack, nil, deployBad("API_COMMAND=exit 3", "API_COMMAND=crash 0s", "MIGRATE_COMMAND=exit 3")},
 	{"mistyped-deploy", stack, nil, deployBad("API_IMAGE=helo:1", "DB_IMAGE=postgres:51", "API_REPLICAS=four", "API_COMMAND=legder")},
+	{"rollback", stack, nil, rollBack},
 	{"scale", stack, nil, scale},
 
 	{"drain", placement, nodes, drain},
@@ -53,6 +54,7 @@ var actions = []action{
 	{"agent-killed", machines, nodes, inject(agentKilled)},
 	{"leader-killed", machines, nil, killLeader},
 	{"all-disks-full", everything, nil, fillAllManagers},
+	{"lost-database", everything, nil, loseDatabase},
 }
 
 func actionNames() (names []string) {

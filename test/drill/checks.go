@@ -48,7 +48,8 @@ func allViolations(t *timeline) (found []violation) {
 func checkWrites(t *timeline, report reporter) {
 	for _, store := range slices.Sorted(maps.Keys(t.stored)) {
 		lost := filter(t.requests, func(r request) bool {
-			return r.store == store && r.failed == "" && !t.stored[store][r.number]
+			abandoned := store == db && slices.ContainsFunc(t.abandoned, r.overlaps)
+			return r.store == store && r.failed == "" && !t.stored[store][r.number] && !abandoned
 		})
 		if len(lost) > 0 {
 			report(lost[0].to, "%s has lost %d confirmed writes; the first is number %d", store, len(lost), lost[0].number)
@@ -96,7 +97,8 @@ type outage struct {
 	ended   moment // the end of the last request
 	service string
 	count   int
-	problem string // of the first request
+	// The errors of the first and of the last request.
+	problem, lastProblem string
 }
 
 // outages groups the failed requests.
@@ -112,6 +114,7 @@ func outages(requests []request) (found []outage) {
 		}
 		o := &found[i]
 		o.to, o.ended, o.count = r.from, max(o.ended, r.to), o.count+1
+		o.lastProblem = r.problem
 	}
 	return found
 }

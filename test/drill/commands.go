@@ -68,6 +68,18 @@ func deployBad(mistakes ...string) func(context.Context, *drill, step) error {
 	}
 }
 
+// rollBack deploys a release, and returns to the one before.
+func rollBack(ctx context.Context, d *drill, _ step) error {
+	before := d.application.release
+	d.deploy(ctx, intent{})
+	if !d.application.failed {
+		pause(ctx, proofTime)
+		back := d.command(ctx, intent{works: true, release: before}, "stack", "rollback", patience, "shop")
+		d.application.failed = back.exit != 0
+	}
+	return nil
+}
+
 func scale(ctx context.Context, d *drill, s step) error {
 	for _, replicas := range []int{1 + s.variant%3, len(nodes)} {
 		d.command(ctx, intent{works: true}, "service", "scale", patience, api+"="+strconv.Itoa(replicas))

@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -201,6 +202,41 @@ func fillAllManagers(ctx context.Context, d *drill, s step) error {
 		if len(left) > 0 {
 			_, err = d.ctl(ctx, append([]string{"volume", "rm"}, left...)...)
 		}
+		return err
+	}))
+	return nil
+}
+
+// loseDatabase cuts the power of the database's machine, and restores the latest backup on another
+// node. The machine then returns with its old copy.
+func loseDatabase(ctx context.Context, d *drill, s step) error {
+	// The worker has no manager, and so none of the backups.
+	if err := moveVolume(ctx, d, step{machine: worker}); err != nil {
+		return err
+	}
+	backup := d.command(ctx, intent{}, "schedule", "run", "--wait", "backup-"+dbVolume)
+	if backup.exit != 0 {
+		return nil
+	}
+	repair, err := d.breakMachine(ctx, powerCut, s.name, worker)
+	if err != nil {
+		return err
+	}
+	d.with(func(t *timeline) { t.abandoned = append(t.abandoned, span{backup.from, d.now()}) })
+	d.hold(ctx, s)
+	restore := d.command(ctx, intent{}, "volume", "restore", dbVolume, "--latest", "--replace")
+	if err := repair(); err != nil {
+		return err
+	}
+	if restore.exit != 0 {
+		d.expect("the latest backup can be restored", fmt.Errorf("exit code %d", restore.exit))
+		return nil
+	}
+	if err := d.awaitFine(ctx, "node", "service"); err != nil {
+		return err
+	}
+	d.expect("the old copy can be removed", cluster.Await(ctx, "volume rm", func(ctx context.Context) error {
+		_, err := d.ctl(ctx, "volume", "rm", "--node", worker, dbVolume)
 		return err
 	}))
 	return nil

@@ -38,7 +38,7 @@ func render(t *timeline) string {
 	}
 	for _, o := range outages(t.requests) {
 		add(o.from, "requests to %s fail: %s", o.service, o.problem)
-		add(o.to, "requests to %s: the last of %d failures", o.service, o.count)
+		add(o.to, "requests to %s: the last of %d failures: %s", o.service, o.count, o.lastProblem)
 	}
 	var last map[object]condition
 	for _, v := range t.views {

@@ -35,6 +35,9 @@ type timeline struct {
 	recoveries []moment
 	// overloads contains the spans in which the host gave the machines too little processor time.
 	overloads []span
+	// abandoned contains the spans from a backup of the database to the loss of its machine. A restore
+	// of this backup gives up the writes of this time.
+	abandoned []span
 	// stored contains the numbers that were read back at the end, by the service that stores them.
 	stored map[string]map[int]bool
 	// The resources in use before the first round, and after the last one.
