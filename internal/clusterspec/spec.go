@@ -46,6 +46,11 @@ func Resolve(spec *warrenv1.ClusterSpec) *warrenv1.ClusterSpec {
 // DefaultNodeGrace is how long a node may be silent if the spec does not set it.
 const DefaultNodeGrace = 3500 * time.Millisecond
 
+// NodeGrace returns the grace period: how long a node may be silent before it is down.
+func NodeGrace(spec *warrenv1.ClusterSpec) time.Duration {
+	return specs.Duration(spec.GetNodeGrace(), DefaultNodeGrace)
+}
+
 // New returns the spec of a new cluster: a copy of spec with the defaults, and with an IPv6 range
 // unless spec asks for none.
 func New(spec *warrenv1.ClusterSpec) *warrenv1.ClusterSpec {
@@ -57,7 +62,7 @@ func New(spec *warrenv1.ClusterSpec) *warrenv1.ClusterSpec {
 // Check checks a spec against the rules that cannot be written in the .proto files, except those of
 // the dashboard. All defaults must already be set in the spec.
 func Check(spec *warrenv1.ClusterSpec) (broken []reason.Problem) {
-	interval, grace := spec.GetHeartbeatInterval().AsDuration(), specs.Duration(spec.GetNodeGrace(), DefaultNodeGrace)
+	interval, grace := spec.GetHeartbeatInterval().AsDuration(), NodeGrace(spec)
 	if grace < 2*interval {
 		broken = append(broken, reason.NewProblem("node_grace",
 			"must be at least twice the heartbeat interval ("+interval.String()+"), or one late heartbeat would mark a node as down",

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/id"
+	"github.com/cuemby/warren/internal/manager/admission"
 	"github.com/cuemby/warren/internal/manager/alerting"
 	"github.com/cuemby/warren/internal/manager/backup"
 	"github.com/cuemby/warren/internal/manager/backupruns"
 	"github.com/cuemby/warren/internal/manager/controlloops"
-	"github.com/cuemby/warren/internal/manager/format"
 	"github.com/cuemby/warren/internal/manager/leadership"
 	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/newerimages"
@@ -45,7 +45,7 @@ func (m *Manager) leaderWork(since time.Time) []leadership.Work {
 	images := newerimages.Worker{Checker: m.newerImages, Store: m.store, Proposer: m.proposer("images"), Logger: m.logger}
 	work := []leadership.Work{m.dispatcher.Run, backUp, m.newAlerts().Run, images.Run, m.comparisons.Run, m.membership.TrackReachable}
 	work = append(work, m.membership.RecordElection, m.membership.LeaveFullDisk)
-	for _, l := range controlloops.New(controlloops.Dependencies{NewID: id.New, LeadingSince: since, Build: format.This()}) {
+	for _, l := range controlloops.New(controlloops.Dependencies{NewID: id.New, LeadingSince: since, Build: admission.ThisBuild()}) {
 		work = append(work, func(ctx context.Context) error {
 			return loop.Run(ctx, m.store, m.proposer(l.Declare().Name), l, m.logger, m.metrics)
 		})

@@ -25,7 +25,7 @@ type portClaim struct {
 	service string     // its id
 }
 
-func newAllocator(l Layout) *allocator {
+func newAllocator(l layout) *allocator {
 	return &allocator{
 		subnets: newPool(l.subnetCount()), vips: newPool(l.vipCount()),
 		ports: map[specs.Port][]portClaim{}, next: firstPort,
@@ -92,7 +92,7 @@ func (p *pool) allocate(owner string) (uint32, bool) {
 // could get addresses that are still in use: a removed node may have lost only its connection to
 // the managers, and still run its tasks. The argument `removed` contains the records of removed
 // nodes that the state still has.
-func (a *allocator) avoidRemoved(l Layout, removed []*statev1.RemovedMember) {
+func (a *allocator) avoidRemoved(l layout, removed []*statev1.RemovedMember) {
 	a.subnets.avoid = map[uint32]int{}
 	for position, gone := range removed {
 		if p, err := netip.ParsePrefix(gone.GetSubnet()); err == nil {
@@ -105,7 +105,7 @@ func (a *allocator) avoidRemoved(l Layout, removed []*statev1.RemovedMember) {
 
 // updateNode records a change of a node. `before` is nil for a new node, and `after` is nil for a
 // removed one.
-func (a *allocator) updateNode(l Layout, before, after *warrenv1.Node) {
+func (a *allocator) updateNode(l layout, before, after *warrenv1.Node) {
 	if i, ok := subnetOf(l, before); ok {
 		a.subnets.release(i, before.GetMeta().GetId())
 	}
@@ -114,7 +114,7 @@ func (a *allocator) updateNode(l Layout, before, after *warrenv1.Node) {
 	}
 }
 
-func subnetOf(l Layout, n *warrenv1.Node) (uint32, bool) {
+func subnetOf(l layout, n *warrenv1.Node) (uint32, bool) {
 	p, err := netip.ParsePrefix(n.GetNetwork().GetSubnet())
 	if err != nil {
 		return 0, false
@@ -124,7 +124,7 @@ func subnetOf(l Layout, n *warrenv1.Node) (uint32, bool) {
 
 // updateService records a change of a service, and reports whether this released an address or a
 // port. `before` is nil for a new service, and `after` is nil for a removed one.
-func (a *allocator) updateService(l Layout, before, after *warrenv1.Service) (freed bool) {
+func (a *allocator) updateService(l layout, before, after *warrenv1.Service) (freed bool) {
 	was, is := before.GetEndpoint(), after.GetEndpoint()
 	if i, ok := vipOf(l, was); ok && was.GetVip() != is.GetVip() {
 		a.vips.release(i, before.GetMeta().GetId())
@@ -177,7 +177,7 @@ func (a *allocator) otherHolder(p specs.NodePort, service string) string {
 	return ""
 }
 
-func vipOf(l Layout, e *warrenv1.ServiceEndpoint) (uint32, bool) {
+func vipOf(l layout, e *warrenv1.ServiceEndpoint) (uint32, bool) {
 	addr, err := netip.ParseAddr(e.GetVip())
 	if err != nil {
 		return 0, false

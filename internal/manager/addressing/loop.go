@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
@@ -34,7 +35,7 @@ func New() loop.Loop { return &addressing{} }
 // method Decide records its proposals in the allocator immediately, before they are written to the
 // state. If a proposal is refused, the allocator is built again from the state.
 type addressing struct {
-	layout    Layout
+	layout    layout
 	layoutErr error // why the layout is invalid; if it is, nothing is assigned
 	allocator *allocator
 	stale     bool // the allocator contains refused proposals
@@ -69,7 +70,7 @@ func (a *addressing) Reset(s state.Snapshot) {
 // rebuild builds the allocator from the state.
 func (a *addressing) rebuild(s state.Snapshot) {
 	a.stale = false
-	if a.layout, a.layoutErr = LayoutOf(s.Cluster()); a.layoutErr != nil {
+	if a.layout.Layout, a.layoutErr = clusterspec.LayoutOf(s.Cluster()); a.layoutErr != nil {
 		return
 	}
 	a.allocator = newAllocator(a.layout)

@@ -7,7 +7,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/manager/format"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
@@ -161,7 +160,7 @@ func CheckFormat(s state.Snapshot, needed uint32, what string) error {
 	if state.FormatOf(s.Cluster()) >= needed {
 		return nil
 	}
-	if why := format.This().WaitsFor(s, time.Now()); len(why) > 0 {
+	if why := ThisBuild().WaitsFor(s, time.Now()); len(why) > 0 {
 		return refusal.Errorf(refusal.NotPossibleNow, "%s can be used when the whole cluster has been upgraded: %s", what, why[0])
 	}
 	return refusal.Errorf(refusal.Away, "the managers are changing to the data format that has %s: try again in a moment", what)

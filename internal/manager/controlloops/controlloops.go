@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/addressing"
+	"github.com/cuemby/warren/internal/manager/admission"
 	"github.com/cuemby/warren/internal/manager/alerts"
 	"github.com/cuemby/warren/internal/manager/autoupdate"
 	"github.com/cuemby/warren/internal/manager/dependencies"
@@ -34,7 +35,7 @@ type Dependencies struct {
 	// LeadingSince is when this manager's leadership began.
 	LeadingSince time.Time
 	// Build is this manager's version, with the data formats that it knows.
-	Build format.Build
+	Build admission.Build
 }
 
 // New returns a new instance of each control loop. A manager calls New each time it becomes the

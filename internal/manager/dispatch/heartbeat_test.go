@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/cuemby/warren/internal/manager/liveness"
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
@@ -104,7 +104,7 @@ func TestNewLeaderWaitsForNodesToReconnect(t *testing.T) {
 		if got := r.node("n2").GetStatus().GetState(); got != ready {
 			t.Errorf("got node state %v before the end of the grace period, want ready", got)
 		}
-		if got := <-waited; got != liveness.DefaultNodeGrace {
+		if got := <-waited; got != clusterspec.DefaultNodeGrace {
 			t.Errorf("Await returned after %v, want the default grace period", got)
 		}
 		synctest.Wait()

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/caller"
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/manager/authority"
-	"github.com/cuemby/warren/internal/manager/liveness"
 	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/turns"
@@ -476,7 +476,7 @@ func (l *leadership) markMissingNodes(c *warrenv1.Cluster) error {
 	l.mu.Lock()
 	nodes := len(l.expected)
 	l.mu.Unlock()
-	timer := time.NewTimer(max(liveness.NodeGrace(c.GetSpec()), silenceTimeout(heartbeatInterval(c, nodes))))
+	timer := time.NewTimer(max(clusterspec.NodeGrace(c.GetSpec()), silenceTimeout(heartbeatInterval(c, nodes))))
 	defer timer.Stop()
 	select {
 	case <-timer.C:

@@ -14,7 +14,7 @@ import (
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/loop"
-	"github.com/cuemby/warren/internal/manager/roles"
+	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -270,7 +270,7 @@ func decideNode(s state.Snapshot, id string, e *nodeUpdate, now time.Time) *stat
 			Facts:  e.facts,
 		}
 		// Without a role, a manager would receive tasks for workers until the roles loop has run.
-		created.Manager = roles.RunsManager(s, created)
+		created.Manager = placement.RunsManager(s, created)
 		transaction.Create(created)
 		return transaction
 	}

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/cuemby/warren/internal/manager/admission"
 	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
@@ -22,7 +23,7 @@ var declaration = loop.Declaration{
 const key = "cluster"
 
 // New returns the control loop of a manager with the given build.
-func New(b Build) loop.Loop {
+func New(b admission.Build) loop.Loop {
 	return &loop.Keyed{
 		Declaration: declaration,
 		All:         func(state.Snapshot) iter.Seq[string] { return only },
@@ -34,7 +35,7 @@ func New(b Build) loop.Loop {
 		},
 		// The formats are never lowered. So a wrong clock must not hide a node that is away.
 		DecideSteady: func(s state.Snapshot, _ string, now time.Time, _ time.Duration) (*state.Transaction, time.Time) {
-			return b.decide(s, now)
+			return decide(b, s, now)
 		},
 	}
 }
@@ -60,12 +61,12 @@ func matters(c state.Change) bool {
 // decide returns a transaction that raises the data formats to the newest ones that this version
 // knows, when the whole cluster has been upgraded. The transaction is nil if there is nothing to
 // raise. The returned time is when to decide again.
-func (b Build) decide(s state.Snapshot, now time.Time) (*state.Transaction, time.Time) {
+func decide(b admission.Build, s state.Snapshot, now time.Time) (*state.Transaction, time.Time) {
 	cluster := s.Cluster()
-	if !b.outdated(cluster) {
+	if !b.Outdated(cluster) {
 		return nil, time.Time{}
 	}
-	for _, until := range b.pending(s, now) {
+	for _, until := range b.Pending(s, now) {
 		return nil, until
 	}
 	format := b.Manager

@@ -7,13 +7,14 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/manager/admission"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-var next = Build{Version: "v2", Manager: 3, Agent: 2}
+var next = admission.Build{Version: "v2", Manager: 3, Agent: 2}
 
 func member(id, version string, format uint32) state.Object {
 	return &statev1.Member{Meta: &warrenv1.Meta{Id: id}, Hostname: id, Version: version, Format: format}
@@ -77,7 +78,7 @@ func TestNewDataFormatWaitsForUpgrade(t *testing.T) {
 				t.Errorf("%s: waits for %q, want %q", name, why[i], c.waitsFor[i])
 			}
 		}
-		transaction, wake := next.decide(store.Snapshot(), statetest.Epoch)
+		transaction, wake := decide(next, store.Snapshot(), statetest.Epoch)
 		if want := (time.Time{}); c.wake == 0 && wake != want || c.wake != 0 && wake.Sub(statetest.Epoch) != c.wake {
 			t.Errorf("%s: decides again at %v, want %v", name, wake, c.wake)
 		}
@@ -95,7 +96,7 @@ func TestNewDataFormatWaitsForUpgrade(t *testing.T) {
 }
 
 func TestFormatLoopWaitsForCluster(t *testing.T) {
-	if got, _ := next.decide(statetest.New(t).Snapshot(), statetest.Epoch); got != nil {
+	if got, _ := decide(next, statetest.New(t).Snapshot(), statetest.Epoch); got != nil {
 		t.Errorf("decided %v", got)
 	}
 }

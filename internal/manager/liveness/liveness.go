@@ -57,11 +57,6 @@ const (
 	answeringGrace = 15 * time.Second
 )
 
-// NodeGrace returns the grace period: how long a node may be silent before it is down.
-func NodeGrace(spec *warrenv1.ClusterSpec) time.Duration {
-	return specs.Duration(spec.GetNodeGrace(), DefaultNodeGrace)
-}
-
 // New returns the loop of a manager that became the leader at the time `leading`. No node's grace
 // period starts before that time, even if the node was already silent, because this manager could
 // not receive the node's heartbeats before it was the leader.
@@ -222,7 +217,7 @@ func updateTasks(s state.Snapshot, n *warrenv1.Node, transaction *state.Transact
 			// While there was no leader, the node could not reconnect. So the new leader gives the
 			// node a whole grace period to reconnect, and the task waits at least until the end of
 			// this period.
-			if last := times.Later(end, leading.Add(NodeGrace(s.Cluster().GetSpec()))); end.IsZero() || last.After(now) {
+			if last := times.Later(end, leading.Add(clusterspec.NodeGrace(s.Cluster().GetSpec()))); end.IsZero() || last.After(now) {
 				if !end.IsZero() {
 					wake = times.Earlier(wake, last)
 				}
@@ -262,7 +257,7 @@ func graceOf(n *warrenv1.Node, spec *warrenv1.ClusterSpec, nodes int) (grace tim
 		reconnecting := time.Duration(nodes) * gracePerNode
 		switch {
 		case spec.GetNodeGrace() != nil:
-			return NodeGrace(spec), true
+			return clusterspec.NodeGrace(spec), true
 		case n.GetStatus().GetUnreachable():
 			return unreachableGrace, true
 		case n.GetStatus().GetAnswering():

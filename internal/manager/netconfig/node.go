@@ -1,11 +1,7 @@
 package netconfig
 
 import (
-	"cmp"
-
-	"google.golang.org/protobuf/types/known/durationpb"
-
-	"github.com/cuemby/warren/internal/manager/addressing"
+	"github.com/cuemby/warren/internal/clusterspec"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -14,14 +10,14 @@ func NodeConfig(c *warrenv1.Cluster, n *warrenv1.Node) *warrenv1.NetworkConfig {
 	if n.GetNetwork().GetSubnet() == "" {
 		return nil
 	}
-	network := c.GetSpec().GetNetwork()
+	network := clusterspec.ResolveNetwork(c.GetSpec().GetNetwork())
 	return &warrenv1.NetworkConfig{
 		Subnet:        n.GetNetwork().GetSubnet(),
-		NodeRange:     cmp.Or(network.GetNodeRange(), addressing.DefaultNodeRange),
-		VipRange:      cmp.Or(network.GetVipRange(), addressing.DefaultVIPRange),
-		WireguardPort: cmp.Or(network.GetWireguardPort(), addressing.DefaultWireGuardPort),
+		NodeRange:     network.GetNodeRange(),
+		VipRange:      network.GetVipRange(),
+		WireguardPort: network.GetWireguardPort(),
 		KeyGeneration: n.GetSpec().GetKeyGeneration(),
-		KeyLife:       cmp.Or(network.GetKeyLife(), durationpb.New(addressing.DefaultKeyLife)),
+		KeyLife:       network.GetKeyLife(),
 		Ipv6Range:     network.GetIpv6Range(), PublicIpv6Range: n.GetSpec().GetIpv6Range(),
 	}
 }

@@ -6,6 +6,6 @@
 // users' input with Parse, which parses one constraint. Admits combines Compile and Rules.Admits,
 // for a single node.
 //
-// Everything here is a pure function of a placement and a node. The package does not count
+// RunsManager decides the role of a node, which constraints can name. The package does not count
 // resources or choose nodes: the scheduler does this.
 package placement

@@ -3,12 +3,10 @@ package roles
 import (
 	"cmp"
 	"iter"
-	"net/netip"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/loop"
+	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/state"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -54,43 +52,9 @@ func all(s state.Snapshot) iter.Seq[string] {
 func decide(s state.Snapshot, id string, now time.Time) *state.Transaction {
 	t := state.New(now)
 	if n := s.Node(id); n != nil {
-		if manager := RunsManager(s, n); manager != n.GetManager() {
+		if manager := placement.RunsManager(s, n); manager != n.GetManager() {
 			state.Update(t, n, func(n *warrenv1.Node) { n.Manager = manager })
 		}
 	}
 	return t
-}
-
-// RunsManager reports whether the machine of a node also runs a manager of the cluster. If this is
-// unknown, the node keeps its current role, because a new role could move tasks. It is unknown if
-// the agent reports no machine id, or if the cluster was restored from a backup and no manager has
-// announced itself yet.
-func RunsManager(s state.Snapshot, n *warrenv1.Node) bool {
-	if n.GetFacts().GetMachineId() == "" {
-		return n.GetManager()
-	}
-	managers := 0
-	for m := range s.Members() {
-		if sameMachine(n.GetFacts(), m) {
-			return true
-		}
-		managers++
-	}
-	return managers == 0 && n.GetManager()
-}
-
-// sameMachine reports whether an agent and a manager run on the same machine. The machine id must
-// be the same, and also the hostname or the address, because copies of a virtual machine often
-// share a machine id. The hostname alone can differ on one machine, because the agent's
-// configuration can set another hostname. The address alone can differ, too, because a manager can
-// advertise an address that its machine does not have.
-func sameMachine(n *warrenv1.NodeFacts, m *statev1.Member) bool {
-	if n.GetMachineId() != m.GetMachineId() {
-		return false
-	}
-	if strings.EqualFold(n.GetHostname(), m.GetHostname()) {
-		return true
-	}
-	addr, err := netip.ParseAddrPort(m.GetAddr())
-	return err == nil && slices.Contains(n.GetAddresses(), addr.Addr().Unmap().String())
 }

@@ -12,9 +12,9 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/cuemby/warren/internal/dataformat"
+	"github.com/cuemby/warren/internal/manager/admission"
 	"github.com/cuemby/warren/internal/manager/controlloops"
 	"github.com/cuemby/warren/internal/manager/dispatch"
-	"github.com/cuemby/warren/internal/manager/format"
 	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/loop/looptest"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -23,7 +23,7 @@ import (
 
 // newest is the version of all simulated managers and agents. Its data formats are newer than those
 // of the simulated state, so that the format loop has something to do.
-var newest = format.Build{Version: "v2", Manager: dataformat.Manager() + 1, Agent: dataformat.Agent() + 1}
+var newest = admission.Build{Version: "v2", Manager: dataformat.Manager() + 1, Agent: dataformat.Agent() + 1}
 
 // manager is the current leader. After a change of leader, the same object represents the next
 // leader, with the same state.

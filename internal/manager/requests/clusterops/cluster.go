@@ -11,7 +11,6 @@ import (
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/admission"
 	"github.com/cuemby/warren/internal/manager/authority"
-	"github.com/cuemby/warren/internal/manager/format"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/alertops"
@@ -85,7 +84,7 @@ func (h *Handler) GetCluster(context.Context, *warrenv1.GetClusterRequest) (*war
 	}
 	s := h.Store.Snapshot()
 	res := &warrenv1.GetClusterResponse{Cluster: s.Cluster(), Managers: managers, CaRotation: len(s.Authority().GetRoots()) > 1,
-		FormatsWaitFor: format.This().WaitsFor(s, time.Now())}
+		FormatsWaitFor: admission.ThisBuild().WaitsFor(s, time.Now())}
 	voters := uint32(0)
 	for _, m := range managers {
 		if m.GetVoter() {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/cuemby/warren/internal/manager/addressing"
+	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -24,7 +24,7 @@ func checkIPv6Range(s state.Snapshot, node *warrenv1.Node, spec *warrenv1.NodeSp
 	if s.Cluster().GetSpec().GetNetwork().GetIpv6Range() == "" {
 		return refusal.NotPossible("the tasks of this cluster have no IPv6 addresses: run `warrenctl cluster update --ipv6-range auto` first")
 	}
-	layout, err := addressing.LayoutOf(s.Cluster())
+	layout, err := clusterspec.LayoutOf(s.Cluster())
 	if err != nil {
 		return err
 	}

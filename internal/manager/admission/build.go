@@ -1,4 +1,4 @@
-package format
+package admission
 
 import (
 	"cmp"
@@ -20,8 +20,8 @@ type Build struct {
 	Manager, Agent uint32
 }
 
-// This returns the build of this program.
-func This() Build {
+// ThisBuild returns the build of this program.
+func ThisBuild() Build {
 	return Build{Version: version.Version, Manager: dataformat.Manager(), Agent: dataformat.Agent()}
 }
 
@@ -29,8 +29,8 @@ func This() Build {
 // data formats. The node may never return, and its agent can still be upgraded when it does.
 const maxAway = 24 * time.Hour
 
-// outdated reports whether the cluster uses older data formats than the newest ones of this build.
-func (b Build) outdated(c *warrenv1.Cluster) bool {
+// Outdated reports whether the cluster uses older data formats than the newest ones of this build.
+func (b Build) Outdated(c *warrenv1.Cluster) bool {
 	return c != nil && (b.Manager > state.FormatOf(c) || b.Agent > max(1, c.GetAgentFormat()))
 }
 
@@ -38,20 +38,20 @@ func (b Build) outdated(c *warrenv1.Cluster) bool {
 // for each machine. The machines on which the leader runs, or another manager with its version, are
 // ready. The result is empty if the cluster uses the newest formats, or is about to use them.
 func (b Build) WaitsFor(s state.Snapshot, now time.Time) (why []string) {
-	if !b.outdated(s.Cluster()) {
+	if !b.Outdated(s.Cluster()) {
 		return nil
 	}
-	for text := range b.pending(s, now) {
+	for text := range b.Pending(s, now) {
 		why = append(why, text)
 	}
 	return why
 }
 
-// pending iterates over the machines that must be upgraded, or must return, before the cluster may
+// Pending iterates over the machines that must be upgraded, or must return, before the cluster may
 // use newer data formats. Until then, all of them can go back to the version that they had. For a
 // node that does not answer, the second value is when it no longer counts. The state does not say
 // whether a manager can be reached. But a manager reports its version only when it works.
-func (b Build) pending(s state.Snapshot, now time.Time) iter.Seq2[string, time.Time] {
+func (b Build) Pending(s state.Snapshot, now time.Time) iter.Seq2[string, time.Time] {
 	other := func(kind, name, runs string) string {
 		return fmt.Sprintf("%s %s runs version %s, and others %s: upgrade the older one", kind, name, cmp.Or(version.Display(runs), "unknown"), b.Version)
 	}
