@@ -22,6 +22,8 @@ const starting = "assigned|prepar|start|health|connections yet"
 // application contains the variables of compose.yaml that a deploy keeps from the one before.
 type application struct {
 	release, dbSettings, etcdSettings int
+	// deployed is the release that should run. It is older than `release` after a rollback.
+	deployed int
 	// failed means that the last deploy has failed, so that the user must deploy again.
 	failed bool
 }
@@ -30,7 +32,7 @@ type application struct {
 func (d *drill) deploy(ctx context.Context, i intent, variables ...string) {
 	a := &d.application
 	a.release++
-	i.works, i.release = true, a.release
+	a.deployed, i.works, i.release = a.release, true, a.release
 	settings := fmt.Sprintf("REGISTRY=%s\nRELEASE=%d\nDB_SETTINGS=%d\nETCD_SETTINGS=%d\n",
 		d.lab.Registry(), a.release, a.dbSettings, a.etcdSettings)
 	d.expect("the user can write .env", os.WriteFile(d.desk.HostPath("/root/.env"), []byte(settings), 0o600))
@@ -70,12 +72,12 @@ func deployBad(mistakes ...string) func(context.Context, *drill, step) error {
 
 // rollBack deploys a release, and returns to the one before.
 func rollBack(ctx context.Context, d *drill, _ step) error {
-	before := d.application.release
+	before := d.application.deployed
 	d.deploy(ctx, intent{})
 	if !d.application.failed {
 		pause(ctx, proofTime)
 		back := d.command(ctx, intent{works: true, release: before}, "stack", "rollback", patience, "shop")
-		d.application.failed = back.exit != 0
+		d.application.deployed, d.application.failed = before, back.exit != 0
 	}
 	return nil
 }

@@ -214,15 +214,20 @@ func loseDatabase(ctx context.Context, d *drill, s step) error {
 	if err := moveVolume(ctx, d, step{machine: worker}); err != nil {
 		return err
 	}
-	backup := d.command(ctx, intent{}, "schedule", "run", "--wait", "backup-"+dbVolume)
-	if backup.exit != 0 {
-		return nil
+	var saved moment
+	err := cluster.Await(ctx, "a new backup", func(ctx context.Context) error {
+		saved = d.now()
+		_, err := d.ctl(ctx, "schedule", "run", "--wait", "backup-"+dbVolume) // refused during a scheduled run
+		return err
+	})
+	if err != nil {
+		return err
 	}
 	repair, err := d.breakMachine(ctx, powerCut, s.name, worker)
 	if err != nil {
 		return err
 	}
-	d.with(func(t *timeline) { t.abandoned = append(t.abandoned, span{backup.from, d.now()}) })
+	d.with(func(t *timeline) { t.abandoned = append(t.abandoned, span{saved, d.now()}) })
 	d.hold(ctx, s)
 	restore := d.command(ctx, intent{}, "volume", "restore", dbVolume, "--latest", "--replace")
 	if err := repair(); err != nil {
