@@ -252,14 +252,15 @@ func (m *Machine) Shutdown(ctx context.Context) error {
 // cutPower ends all processes of the machine, even during its boot. Then it removes everything that
 // the machine has on the host, except its disk.
 func (m *Machine) cutPower() error {
+	// The cable goes first. The processes end one after the other, and the last ones could report
+	// the end of the first ones. Also, the next power-on needs the cable's port at once.
+	disconnected := disconnect(m.lab.network, m.name)
 	m.endBoot()
 	name := filepath.Join(m.lab.id, m.name)
 	return errors.Join(
+		disconnected,
 		killCgroups(name),
 		removeCgroups(name),
-		// Remove the cable directly. The kernel would remove it together with the network
-		// namespace, but this can take some time, and the next power-on needs the same port.
-		disconnect(m.lab.network, m.name),
 		removeNetwork(networkPath(m.lab.id, m.name)),
 		removeNetwork(m.routerPath()),
 		removeNspawnTraces(m.lab.id+"-"+m.name),
