@@ -94,7 +94,7 @@ ln -s ../cgroup-controllers.service "$building/etc/systemd/system/sysinit.target
 
 # A machine's journal lasts as long as the machine, and takes no disk.
 install -d "$building/etc/systemd/journald.conf.d"
-printf '[Journal]\nStorage=volatile\nRateLimitBurst=0\n' >"$building/etc/systemd/journald.conf.d/test.conf"
+printf '[Journal]\nStorage=volatile\n' >"$building/etc/systemd/journald.conf.d/test.conf"
 
 mv "$building" "$root"
 
