@@ -24,7 +24,6 @@ import (
 	"github.com/cuemby/warren/internal/manager/leadership"
 	"github.com/cuemby/warren/internal/manager/listener"
 	"github.com/cuemby/warren/internal/manager/logstream"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/membership"
 	"github.com/cuemby/warren/internal/manager/metrics"
 	"github.com/cuemby/warren/internal/manager/newerimages"
@@ -202,7 +201,7 @@ func (m *Manager) newDispatcher() *dispatch.Dispatcher {
 
 // proposer returns the proposer through which a control loop or the API writes to the state. writer
 // is the name of this control loop, or "api". Traces contain the name.
-func (m *Manager) proposer(writer string) loop.Proposer {
+func (m *Manager) proposer(writer string) state.Proposer {
 	if m.traces == nil {
 		return m.node
 	}

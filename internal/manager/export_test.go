@@ -1,7 +1,6 @@
 package manager
 
 import (
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/membership"
 	"github.com/cuemby/warren/internal/manager/state"
 )
@@ -11,4 +10,4 @@ func (m *Manager) Membership() *membership.Membership { return m.membership }
 
 // State returns the manager's state and the proposer that changes it, for tests that need objects
 // which only agents or control loops create.
-func (m *Manager) State() (*state.Store, loop.Proposer) { return m.store, m.node }
+func (m *Manager) State() (*state.Store, state.Proposer) { return m.store, m.node }

@@ -133,7 +133,7 @@ func WithoutImagePlatforms(spec *warrenv1.ServiceSpec) *warrenv1.ServiceSpec {
 func checkSettings(s state.Snapshot, spec *warrenv1.ServiceSpec) error {
 	switch {
 	case spec.GetTask().GetContainer().GetDockerSocket() != warrenv1.DockerSocket_DOCKER_SOCKET_UNSPECIFIED:
-		return CheckFormat(s, state.ImagesFormat, specs.FeatureName(warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET))
+		return CheckFormat(s, state.Format3, specs.FeatureName(warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET))
 	case specs.IsJob(spec):
 		return CheckSupported(s, "jobs")
 	case slices.ContainsFunc(specs.Publications(spec), func(p specs.Publication) bool { return specs.PortAddress(p.GetAddress()).IsValid() }):

@@ -9,7 +9,6 @@ import (
 
 	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/manager/alerts"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -29,7 +28,7 @@ const (
 // Options configures a Worker. All fields are required.
 type Options struct {
 	Store    *state.Store
-	Proposer loop.Proposer
+	Proposer state.Proposer
 	Sender   *Sender
 	Logger   *slog.Logger
 }

@@ -28,7 +28,6 @@ import (
 	"github.com/cuemby/warren/internal/manager/dockerapi"
 	"github.com/cuemby/warren/internal/manager/events"
 	"github.com/cuemby/warren/internal/manager/forward"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/newerimages"
 	"github.com/cuemby/warren/internal/manager/overview"
 	"github.com/cuemby/warren/internal/manager/registryapi"
@@ -69,7 +68,7 @@ const (
 // Options configures the handlers. All fields are required unless their comments say otherwise.
 type Options struct {
 	Store      *state.Store
-	Proposer   loop.Proposer
+	Proposer   state.Proposer
 	Membership requests.Membership
 	Local      Local
 	Authority  *authority.Authority
@@ -243,7 +242,7 @@ func dockerWritable(s state.Snapshot) error {
 	if s.Cluster() == nil {
 		return nil
 	}
-	return admission.CheckFormat(s, state.ImagesFormat, "Docker's API with write access")
+	return admission.CheckFormat(s, state.Format3, "Docker's API with write access")
 }
 
 // refuseTasks refuses the requests that agents pass on for their tasks. Otherwise the tasks would have the

@@ -16,7 +16,6 @@ import (
 
 	"github.com/cuemby/warren/internal/id"
 	"github.com/cuemby/warren/internal/jointoken"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/pki"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
@@ -61,13 +60,13 @@ const (
 // Authority issues certificates for one cluster.
 type Authority struct {
 	store    *state.Store
-	proposer loop.Proposer
+	proposer state.Proposer
 	key      atomic.Pointer[Key]
 }
 
 // New returns an authority that uses a store. It can issue certificates only after SetKey has set
 // the cluster's key.
-func New(store *state.Store, proposer loop.Proposer) *Authority {
+func New(store *state.Store, proposer state.Proposer) *Authority {
 	return &Authority{store: store, proposer: proposer}
 }
 

@@ -18,7 +18,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/cuemby/warren/internal/jointoken"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/pki"
@@ -281,7 +280,7 @@ func TestJoinTokenCreationRetriedAfterConflict(t *testing.T) {
 
 // meddler runs a function before the first proposal.
 type meddler struct {
-	loop.Proposer
+	state.Proposer
 	meddle func()
 }
 

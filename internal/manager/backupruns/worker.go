@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/backupfile"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/schedules"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
@@ -46,7 +45,7 @@ const (
 // Options configures a Worker. All fields are required.
 type Options struct {
 	Store    *state.Store
-	Proposer loop.Proposer
+	Proposer state.Proposer
 	// Secret returns one version of a secret's value.
 	Secret func(s state.Snapshot, id string, version uint64) ([]byte, error)
 	// The function Cluster writes a backup of the cluster's state.

@@ -129,7 +129,7 @@ func decide(s state.Snapshot, id string, now time.Time) (*state.Transaction, tim
 			if !slot.Unassigned(task) || task.GetStatus().GetMessage() == text {
 				continue
 			}
-			if t.Len() == loop.MaxOperations {
+			if t.Len() == state.MaxOperations {
 				return t, time.Time{} // the loop decides again when these changes are written
 			}
 			state.Update(t, task, func(task *warrenv1.Task) {

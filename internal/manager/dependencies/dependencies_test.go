@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/loop/looptest"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
@@ -159,7 +158,7 @@ func TestDependenciesCheckedAgainAfterChanges(t *testing.T) {
 }
 
 func TestManyWaitingTasksGetReasonInSeveralTransactions(t *testing.T) {
-	const tasks = loop.MaxOperations + 10
+	const tasks = state.MaxOperations + 10
 	objects := []state.Object{statetest.Replicated("app", tasks, needs("db", started))}
 	for i := range uint32(tasks) {
 		objects = append(objects, statetest.Task(fmt.Sprint("app", i), "app", i+1, "", statetest.In(pending)))
@@ -176,7 +175,7 @@ func TestManyWaitingTasksGetReasonInSeveralTransactions(t *testing.T) {
 		b := feed.Take()
 		l.Observe(b.Snapshot, b.Changes)
 	}
-	if fmt.Sprint(sizes) != fmt.Sprint([]int{loop.MaxOperations, 10}) {
+	if fmt.Sprint(sizes) != fmt.Sprint([]int{state.MaxOperations, 10}) {
 		t.Errorf("got transactions of %v operations", sizes)
 	}
 }

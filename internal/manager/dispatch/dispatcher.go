@@ -13,7 +13,6 @@ import (
 
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/manager/imagesources"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
@@ -33,7 +32,7 @@ const (
 // Dispatcher serves the agents' sessions while this manager is the leader.
 type Dispatcher struct {
 	store    *state.Store
-	proposer loop.Proposer
+	proposer state.Proposer
 	logger   *slog.Logger
 	// managerAddrs returns the addresses of managers that agents receive while the state contains
 	// none. It may be nil.
@@ -80,7 +79,7 @@ func WithRequestCounts(receive func(node string, counts *warrenv1.RequestCounts)
 
 // New returns a dispatcher. It serves sessions while Run is running. Agents that connect shortly
 // before Run starts wait for it.
-func New(store *state.Store, proposer loop.Proposer, logger *slog.Logger, options ...Option) *Dispatcher {
+func New(store *state.Store, proposer state.Proposer, logger *slog.Logger, options ...Option) *Dispatcher {
 	d := &Dispatcher{store: store, proposer: proposer, logger: logger, leadershipChanged: make(chan struct{}), openSecret: noSecrets, sealSecret: cannotSeal}
 	for _, option := range options {
 		option(d)

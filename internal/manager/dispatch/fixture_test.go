@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/caller"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -39,11 +38,11 @@ func newFixture(t *testing.T, objects ...state.Object) *fixture {
 
 // newFixtureWith is like newFixture, but the dispatcher writes to the state with the proposer that
 // wrap returns.
-func newFixtureWith(t *testing.T, wrap func(loop.Proposer) loop.Proposer, objects ...state.Object) *fixture {
+func newFixtureWith(t *testing.T, wrap func(state.Proposer) state.Proposer, objects ...state.Object) *fixture {
 	t.Helper()
 	store := statetest.New(t, withNodes(append([]state.Object{statetest.Cluster()}, objects...))...)
 	r := &fixture{t: t, issuer: "ca", store: store, proposer: statetest.NewProposer(store)}
-	var proposer loop.Proposer = r.proposer
+	var proposer state.Proposer = r.proposer
 	if wrap != nil {
 		proposer = wrap(proposer)
 	}

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/cuemby/warren/internal/clusterspec"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -147,7 +146,7 @@ func TestNodeStateMatchesLatestSession(t *testing.T) {
 func TestNodeUpdatesMergedAfterWriteConflict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &conflictingProposer{}
-		r := newFixtureWith(t, func(p loop.Proposer) loop.Proposer { m.Proposer = p.(*statetest.Proposer); return m }, statetest.Node("n1"))
+		r := newFixtureWith(t, func(p state.Proposer) state.Proposer { m.Proposer = p.(*statetest.Proposer); return m }, statetest.Node("n1"))
 		a := r.join("n1")
 		renewed := certificateEnd.AddDate(1, 0, 0)
 		m.interfere = func() {

@@ -19,7 +19,6 @@ import (
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/manager/authority"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/turns"
 	"github.com/cuemby/warren/internal/rpc"
@@ -37,7 +36,7 @@ const sendersAtOnce = 32
 type leadership struct {
 	ctx        context.Context // ends when the leadership ends
 	store      *state.Store
-	proposer   loop.Proposer
+	proposer   state.Proposer
 	nodeWriter *nodeWriter
 	// withdrawals contains the tasks that will stop when no node sends connections to them any
 	// more.

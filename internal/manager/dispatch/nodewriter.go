@@ -13,7 +13,6 @@ import (
 
 	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/authority"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
@@ -25,7 +24,7 @@ import (
 // Updates that arrive during a proposal are queued for the next proposal.
 type nodeWriter struct {
 	store    *state.Store
-	proposer loop.Proposer
+	proposer state.Proposer
 	logger   *slog.Logger
 	wake     chan struct{}
 
@@ -105,7 +104,7 @@ func nodeUnknown(since time.Time, why string) nodeUpdate {
 	return nodeUpdate{state: warrenv1.NodeState_NODE_STATE_UNKNOWN, since: since, message: why}
 }
 
-func newNodeWriter(store *state.Store, proposer loop.Proposer, logger *slog.Logger) *nodeWriter {
+func newNodeWriter(store *state.Store, proposer state.Proposer, logger *slog.Logger) *nodeWriter {
 	return &nodeWriter{
 		store: store, proposer: proposer, logger: logger,
 		wake: make(chan struct{}, 1), pending: map[string]*nodeUpdate{},

@@ -135,7 +135,7 @@ func TestLongTextsInTaskReportsAreShortened(t *testing.T) {
 // gate is a proposer that counts proposals. While the field `shut` contains a channel, each
 // proposal waits until this channel is closed.
 type gate struct {
-	loop.Proposer
+	state.Proposer
 	shut  atomic.Pointer[chan struct{}]
 	calls atomic.Int64
 }
@@ -151,7 +151,7 @@ func (g *gate) Propose(ctx context.Context, transactions ...*state.Transaction) 
 func TestTaskReportsDuringWriteAreBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &gate{}
-		r := newFixtureWith(t, func(p loop.Proposer) loop.Proposer { g.Proposer = p; return g },
+		r := newFixtureWith(t, func(p state.Proposer) state.Proposer { g.Proposer = p; return g },
 			append(web(), statetest.Task("t1", "web", 1, "n1", statetest.In(placed)), statetest.Task("t2", "web", 2, "n1", statetest.In(placed)))...)
 		a := r.dial("n1")
 		g.calls.Store(0)
@@ -192,7 +192,7 @@ func (m *conflictingProposer) Propose(ctx context.Context, transactions ...*stat
 func TestTaskReportRetriedAfterConflict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &conflictingProposer{}
-		r := newFixtureWith(t, func(p loop.Proposer) loop.Proposer { m.Proposer = p.(*statetest.Proposer); return m },
+		r := newFixtureWith(t, func(p state.Proposer) state.Proposer { m.Proposer = p.(*statetest.Proposer); return m },
 			append(web(), statetest.Task("t1", "web", 1, "n1", statetest.In(starting)))...)
 		a := r.dial("n1")
 		left := 3
@@ -212,7 +212,7 @@ func TestTaskReportRetriedAfterConflict(t *testing.T) {
 func TestAgentSessionEndsAfterRepeatedWriteConflicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &conflictingProposer{}
-		r := newFixtureWith(t, func(p loop.Proposer) loop.Proposer { m.Proposer = p.(*statetest.Proposer); return m },
+		r := newFixtureWith(t, func(p state.Proposer) state.Proposer { m.Proposer = p.(*statetest.Proposer); return m },
 			append(web(), statetest.Task("t1", "web", 1, "n1", statetest.In(starting)))...)
 		a := r.dial("n1")
 		m.interfere = func() { r.edit("t1", func(t *warrenv1.Task) { t.Status.Message += "x" }) }
@@ -233,7 +233,7 @@ func (b failingProposer) Propose(context.Context, ...*state.Transaction) ([]erro
 func TestFailedWriteEndsAgentSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		why := errors.New("no longer the leader")
-		r := newFixtureWith(t, func(loop.Proposer) loop.Proposer { return failingProposer{why} })
+		r := newFixtureWith(t, func(state.Proposer) state.Proposer { return failingProposer{why} })
 		a := r.dial("n1")
 		<-a.done
 		if connect.CodeOf(a.err) != connect.CodeUnavailable {

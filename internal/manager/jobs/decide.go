@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/lifecycle"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -116,7 +115,7 @@ func currentRun(service *warrenv1.Service) *warrenv1.JobRun {
 // full reports whether the transaction has reached its size limit. The loop makes the remaining
 // decisions when this transaction has been applied. The limit leaves room for one more operation,
 // which writes the service.
-func (d *decision) full() bool { return d.transaction.Len() >= loop.MaxOperations-1 }
+func (d *decision) full() bool { return d.transaction.Len() >= state.MaxOperations-1 }
 
 // advance creates the missing tasks of a run, or ends the run.
 func (d *decision) advance() {

@@ -208,7 +208,7 @@ func updateTasks(s state.Snapshot, n *warrenv1.Node, transaction *state.Transact
 		if lifecycle.Ended(t.GetStatus().GetState()) {
 			continue
 		}
-		if transaction.Len() >= loop.MaxOperations {
+		if transaction.Len() >= state.MaxOperations {
 			return some, now // decide again immediately about the remaining tasks
 		}
 		service := s.Service(t.GetServiceId())
@@ -281,7 +281,7 @@ func markAllLost(s state.Snapshot, nodeID string, transaction *state.Transaction
 		if lifecycle.Ended(t.GetStatus().GetState()) {
 			continue
 		}
-		if transaction.Len() >= loop.MaxOperations {
+		if transaction.Len() >= state.MaxOperations {
 			return now
 		}
 		markLost(transaction, t, now, why)

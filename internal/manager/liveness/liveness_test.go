@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/loop/looptest"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
@@ -201,7 +200,7 @@ func TestManyLostTasksWrittenInSeveralTransactions(t *testing.T) {
 		if transaction.Len() == 0 {
 			break
 		}
-		if transaction.Len() > loop.MaxOperations+1 {
+		if transaction.Len() > state.MaxOperations+1 {
 			t.Fatalf("a transaction of %d operations", transaction.Len())
 		}
 		statetest.Commit(t, proposer, transaction)

@@ -3,7 +3,6 @@ package liveness
 import (
 	"time"
 
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -20,7 +19,7 @@ func withdrawAll(s state.Snapshot, n *warrenv1.Node, transaction *state.Transact
 		Node: &warrenv1.NodeReason{Node: s.Hostname(n.GetMeta().GetId()), DownSince: n.GetStatus().GetSince()},
 	}}
 	for t := range s.TasksByNode(n.GetMeta().GetId()) {
-		if transaction.Len() >= loop.MaxOperations {
+		if transaction.Len() >= state.MaxOperations {
 			return now
 		}
 		if slot.Serving(t) {

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/lifecycle"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -53,7 +52,7 @@ func moveStuck(s state.Snapshot, n *warrenv1.Node, transaction *state.Transactio
 			wake = times.Earlier(wake, now.Add(shortestStay))
 		case at.After(now):
 			wake = times.Earlier(wake, at)
-		case transaction.Len() >= loop.MaxOperations:
+		case transaction.Len() >= state.MaxOperations:
 			return now
 		default:
 			markLost(transaction, t, now, why)

@@ -11,11 +11,6 @@ import (
 	"github.com/cuemby/warren/internal/manager/state"
 )
 
-// Proposer writes transactions. consensus.Node implements it and documents the results.
-type Proposer interface {
-	Propose(ctx context.Context, transactions ...*state.Transaction) ([]error, error)
-}
-
 // Loop is a control loop. Its methods are called from one goroutine.
 type Loop interface {
 	// Declare returns the loop's name, inputs and outputs. It returns the same value each time.
@@ -31,11 +26,6 @@ type Loop interface {
 	// Refused notifies the loop that a proposal was not written because the state had changed.
 	Refused(Proposal)
 }
-
-// MaxOperations limits the operations in a transaction. When a decision about one object has
-// reached this number, the loop writes the transaction, and makes the remaining decisions after
-// that. So the size of a single write to the raft log does not grow with the cluster.
-const MaxOperations = 1000
 
 // Decision contains the transactions that a loop must write now, and the time of its next decision.
 type Decision struct {
@@ -72,7 +62,7 @@ type Round struct {
 
 // Run drives l until ctx ends, or until a proposal cannot be written because this manager is no
 // longer the leader. It never returns nil. It reports each round to the observers.
-func Run(ctx context.Context, store *state.Store, proposer Proposer, l Loop, logger *slog.Logger, observers ...Observer) error {
+func Run(ctx context.Context, store *state.Store, proposer state.Proposer, l Loop, logger *slog.Logger, observers ...Observer) error {
 	declaration := l.Declare()
 	name := declaration.Name
 	logger = logger.With("loop", name)
@@ -109,7 +99,7 @@ func Run(ctx context.Context, store *state.Store, proposer Proposer, l Loop, log
 
 // propose writes the proposals and counts the results. A refused proposal is not a failure: the
 // state has changed, and the loop decides again.
-func propose(ctx context.Context, snapshot state.Snapshot, proposer Proposer, l Loop, proposals []Proposal, round *Round, logger *slog.Logger) error {
+func propose(ctx context.Context, snapshot state.Snapshot, proposer state.Proposer, l Loop, proposals []Proposal, round *Round, logger *slog.Logger) error {
 	for batch := range batches(proposals) {
 		transactions := make([]*state.Transaction, len(batch))
 		for i, p := range batch {
@@ -152,7 +142,7 @@ func batches(proposals []Proposal) iter.Seq[[]Proposal] {
 	return func(yield func([]Proposal) bool) {
 		for len(proposals) > 0 {
 			n, operations := 1, proposals[0].Transaction.Len()
-			for n < len(proposals) && operations+proposals[n].Transaction.Len() <= MaxOperations {
+			for n < len(proposals) && operations+proposals[n].Transaction.Len() <= state.MaxOperations {
 				operations += proposals[n].Transaction.Len()
 				n++
 			}

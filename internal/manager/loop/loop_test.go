@@ -86,7 +86,7 @@ func kernelOf(wanted string, looked *record, wake func(node string, now time.Tim
 
 // run runs a loop until the test ends. The function that it returns stops the loop and returns its
 // error.
-func run(t *testing.T, store *state.Store, p loop.Proposer, l loop.Loop) (stop func() error) {
+func run(t *testing.T, store *state.Store, p state.Proposer, l loop.Loop) (stop func() error) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- loop.Run(ctx, store, p, l, slog.New(slog.DiscardHandler)) }()
@@ -215,7 +215,7 @@ func TestControlLoopEndsAfterWriteError(t *testing.T) {
 
 func TestControlLoopProposalBatchSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const nodes = 2*loop.MaxOperations + 1
+		const nodes = 2*state.MaxOperations + 1
 		var objects []state.Object
 		for i := range nodes {
 			objects = append(objects, statetest.Node(fmt.Sprintf("n%d", i)))
@@ -231,7 +231,7 @@ func TestControlLoopProposalBatchSize(t *testing.T) {
 		stop := run(t, store, counting, kernelOf("6.1", &looked, nil))
 		defer stop()
 		synctest.Wait()
-		if want := []int{loop.MaxOperations, loop.MaxOperations, 1}; !slices.Equal(sizes, want) {
+		if want := []int{state.MaxOperations, state.MaxOperations, 1}; !slices.Equal(sizes, want) {
 			t.Errorf("batches of %v, want %v", sizes, want)
 		}
 	})

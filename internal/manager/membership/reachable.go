@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/manager/consensus"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 )
@@ -22,7 +21,7 @@ const (
 
 // raftNode reports which managers the leader can reach. *consensus.Node implements it.
 type raftNode interface {
-	loop.Proposer
+	state.Proposer
 	Changed() <-chan struct{}
 	Reachable() map[string]bool
 	Servers() []consensus.Server

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/consensus"
-	"github.com/cuemby/warren/internal/manager/loop"
+	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -17,7 +17,7 @@ import (
 
 // fakeRaft is a leader of three managers.
 type fakeRaft struct {
-	loop.Proposer
+	state.Proposer
 	mu      sync.Mutex
 	away    string
 	changed chan struct{}

@@ -16,7 +16,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/times"
@@ -28,7 +27,7 @@ import (
 type Worker struct {
 	Checker  *Checker
 	Store    *state.Store
-	Proposer loop.Proposer
+	Proposer state.Proposer
 	Logger   *slog.Logger
 
 	mu    sync.Mutex

@@ -144,7 +144,7 @@ func (h *Holder) Initialized() (bool, error) {
 	return node.Initialized()
 }
 
-// Propose implements loop.Proposer. If a user has made the call, the transactions contain the
+// Propose implements state.Proposer. If a user has made the call, the transactions contain the
 // user's name. If the managers' disks are full, Propose can refuse or wait: see fulldisk.go.
 func (h *Holder) Propose(ctx context.Context, transactions ...*state.Transaction) ([]error, error) {
 	node, err := h.Get()

@@ -126,7 +126,7 @@ type decision struct {
 
 // full reports whether the transaction has reached its size limit. The loop makes the remaining
 // decisions when this transaction has been applied.
-func (d *decision) full() bool { return d.transaction.Len() >= loop.MaxOperations }
+func (d *decision) full() bool { return d.transaction.Len() >= state.MaxOperations }
 
 // removeService removes the tasks of a service, and then deletes the service with its revisions. No
 // other task can be created meanwhile, because each transaction that creates a task checks that the

@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/loop/looptest"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
@@ -186,7 +185,7 @@ func TestLargeServiceCreatedInSeveralTransactions(t *testing.T) {
 			if transaction.Len() == 0 {
 				return rounds
 			}
-			if transaction.Len() > loop.MaxOperations+10 {
+			if transaction.Len() > state.MaxOperations+10 {
 				t.Fatalf("a transaction of %d operations", transaction.Len())
 			}
 			statetest.Commit(t, proposer, transaction)

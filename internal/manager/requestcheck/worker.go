@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/netconfig"
 	"github.com/cuemby/warren/internal/manager/rollout/policy"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -31,7 +30,7 @@ const (
 // Worker writes the comparisons of rollouts to the state. It is safe for concurrent use.
 type Worker struct {
 	store    *state.Store
-	proposer loop.Proposer
+	proposer state.Proposer
 	logger   *slog.Logger
 	wake     chan struct{} // readable if a service may have changed counts
 
@@ -47,7 +46,7 @@ type received struct {
 }
 
 // NewWorker returns a worker that has not received any request counts yet.
-func NewWorker(store *state.Store, proposer loop.Proposer, logger *slog.Logger) *Worker {
+func NewWorker(store *state.Store, proposer state.Proposer, logger *slog.Logger) *Worker {
 	return &Worker{store: store, proposer: proposer, logger: logger, wake: make(chan struct{}, 1), services: map[string]*received{}}
 }
 

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/admission"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -27,7 +26,7 @@ const maxAttempts = 32
 // Writer writes to the state for the handlers.
 type Writer struct {
 	Store    *state.Store
-	Proposer loop.Proposer
+	Proposer state.Proposer
 }
 
 // Do proposes the transaction that the function `build` creates from a snapshot. If another write

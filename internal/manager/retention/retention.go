@@ -255,7 +255,7 @@ func decideRevisions(s state.Snapshot, serviceID string, transaction *state.Tran
 		needed[t.GetRevision()] = true
 	}
 	for _, r := range revisions[RevisionHistory:] {
-		if !needed[r.GetNumber()] && transaction.Len() < loop.MaxOperations {
+		if !needed[r.GetNumber()] && transaction.Len() < state.MaxOperations {
 			transaction.Delete(r)
 		}
 	}

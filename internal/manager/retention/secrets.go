@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/times"
@@ -63,7 +62,7 @@ func deleteUploads(s state.Snapshot, id string, transaction *state.Transaction, 
 		switch {
 		case number > current && now.Before(expires):
 			wake = times.Earlier(wake, expires)
-		case transaction.Len() < loop.MaxOperations/2:
+		case transaction.Len() < state.MaxOperations/2:
 			transaction.Delete(data)
 		default:
 			wake = now // the next decision deletes the rest
@@ -105,7 +104,7 @@ func oldVersions(s state.Snapshot, secret *warrenv1.Secret, id string) (old []*w
 		}
 	}
 	for _, v := range secret.GetVersions() {
-		if !needed[v.GetNumber()] && len(old) < loop.MaxOperations/2-1 {
+		if !needed[v.GetNumber()] && len(old) < state.MaxOperations/2-1 {
 			old = append(old, v)
 		}
 	}

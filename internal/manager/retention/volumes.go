@@ -3,7 +3,6 @@ package retention
 import (
 	"time"
 
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 )
 
@@ -19,7 +18,7 @@ func decideNode(s state.Snapshot, id string, now time.Time) (transaction *state.
 		return transaction, wake // the node has joined the cluster again
 	}
 	for c := range s.VolumeCopiesByNode(id) {
-		if transaction.Len() >= loop.MaxOperations {
+		if transaction.Len() >= state.MaxOperations {
 			return transaction, now
 		}
 		transaction.Delete(c)

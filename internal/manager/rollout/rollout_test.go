@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/loop/looptest"
 	"github.com/cuemby/warren/internal/manager/rollout/policy"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -532,8 +531,8 @@ func TestRolloutLoopIgnoresIrrelevantTaskChanges(t *testing.T) {
 func TestLargeUpdateLimitedToTransactionSize(t *testing.T) {
 	store, _ := large(t, at(2), parallel(100_000))
 	transaction := decide(store.Snapshot(), "web", now, time.Time{}, statetest.Counter("new")).transaction
-	if n := transaction.Len(); n < loop.MaxOperations || n > loop.MaxOperations+10 {
-		t.Fatalf("got %d operations, want about %d", n, loop.MaxOperations)
+	if n := transaction.Len(); n < state.MaxOperations || n > state.MaxOperations+10 {
+		t.Fatalf("got %d operations, want about %d", n, state.MaxOperations)
 	}
 }
 

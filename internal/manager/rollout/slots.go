@@ -3,7 +3,6 @@ package rollout
 import (
 	"slices"
 
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/progress"
 	"github.com/cuemby/warren/internal/manager/slot"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -20,7 +19,7 @@ type candidate struct {
 }
 
 // full reports whether the transaction has reached its size limit.
-func (d *decision) full() bool { return d.transaction.Len()+len(d.dependencies) >= loop.MaxOperations }
+func (d *decision) full() bool { return d.transaction.Len()+len(d.dependencies) >= state.MaxOperations }
 
 // processSlot completes the replacement that is in progress in a slot. If a new replacement can
 // start, it adds the slot's task to the candidates for startReplacements.

@@ -15,7 +15,7 @@ import (
 // batch limits the number of tasks that one decision writes. So if there are very many tasks, the
 // first ones can start before the last ones are placed, and raft entries stay small. The next
 // decision continues with the remaining tasks.
-const batch = loop.MaxOperations
+const batch = state.MaxOperations
 
 var declaration = loop.Declaration{
 	Name:    "scheduler",

@@ -546,8 +546,8 @@ func TestTaskWaitReasonWrittenOnlyOnce(t *testing.T) {
 	for range 5 {
 		d := h.decide()
 		writes += len(d.Proposals)
-		if len(d.Proposals) > loop.MaxOperations {
-			t.Errorf("got a decision with %d writes, want at most %d", len(d.Proposals), loop.MaxOperations)
+		if len(d.Proposals) > state.MaxOperations {
+			t.Errorf("got a decision with %d writes, want at most %d", len(d.Proposals), state.MaxOperations)
 		}
 	}
 	if writes != 1500 {

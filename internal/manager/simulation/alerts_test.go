@@ -69,7 +69,7 @@ func opsReceiver() []*warrenv1.AlertReceiver {
 }
 
 // newAlertWorker returns the worker of one leader, which sends all messages to this URL.
-func newAlertWorker(store *state.Store, proposer loop.Proposer, url string) *alerting.Worker {
+func newAlertWorker(store *state.Store, proposer state.Proposer, url string) *alerting.Worker {
 	return alerting.New(alerting.Options{Store: store, Proposer: proposer, Logger: slog.New(slog.DiscardHandler), Sender: &alerting.Sender{
 		Secret: func(state.Snapshot, string, uint64) ([]byte, error) { return []byte(url), nil },
 	}})

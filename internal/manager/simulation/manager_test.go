@@ -29,14 +29,14 @@ var newest = admission.Build{Version: "v2", Manager: dataformat.Manager() + 1, A
 // leader, with the same state.
 type manager struct {
 	store      *state.Store
-	proposer   loop.Proposer
+	proposer   state.Proposer
 	dispatcher *dispatch.Dispatcher
 	newID      func() string
 	undeclared func(error) // receives each write that a loop does not declare
 	resign     func()      // ends leadership and waits for its goroutines; nil without a leader
 }
 
-func newManager(store *state.Store, proposer loop.Proposer, newID func() string, undeclared func(error)) *manager {
+func newManager(store *state.Store, proposer state.Proposer, newID func() string, undeclared func(error)) *manager {
 	return &manager{
 		store: store, proposer: proposer, newID: newID, undeclared: undeclared,
 		dispatcher: dispatch.New(store, proposer, slog.New(slog.DiscardHandler)),
@@ -81,7 +81,7 @@ func (h attendOnly) Attend(ctx context.Context, s warrenv1connect.SessionService
 
 // slow is a proposer whose writes take some time, like raft's.
 type slow struct {
-	loop.Proposer
+	state.Proposer
 	mu     sync.Mutex
 	random *rand.Rand
 }

@@ -177,7 +177,7 @@ func (p *peer) begin(ctx context.Context, node *consensus.Node) (end func()) {
 	}
 }
 
-// Propose implements loop.Proposer for the API.
+// Propose implements state.Proposer for the API.
 func (p *peer) Propose(ctx context.Context, transactions ...*state.Transaction) ([]error, error) {
 	node, _ := p.running()
 	if node == nil {

@@ -153,7 +153,7 @@ func (c *cleanup) hasServices() bool {
 }
 
 // full reports whether the transaction has reached its maximum size.
-func (c *cleanup) full() bool { return c.transaction.Len() >= loop.MaxOperations }
+func (c *cleanup) full() bool { return c.transaction.Len() >= state.MaxOperations }
 
 // deploys deletes the old deploys, or all deploys of a removed stack.
 func (c *cleanup) deploys() {

@@ -10,9 +10,6 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// ImagesFormat is the first format of the state that can contain pushed images.
-const ImagesFormat = 3
-
 // imageKind describes how the state stores pushed images. The id of an image is its full name with its
 // tag.
 var imageKind = &kind[*warrenv1.Image]{

@@ -15,6 +15,10 @@ import (
 // exhaust the memory.
 const maxObjectBytes = 16 << 20
 
+// Format3 is the third format of the state. It adds pushed images, and settings that managers with an
+// older format would ignore, such as quotas of stacks and IPv6 on the overlay.
+const Format3 = 3
+
 // FormatOf returns the data format in o. For a cluster, this is the format of the cluster's state.
 // For a member, it is the newest format that the manager supports. If o contains no format number,
 // it is older than these numbers, and FormatOf returns the first format.

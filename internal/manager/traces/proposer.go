@@ -7,7 +7,6 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 
 	"github.com/cuemby/warren/internal/lifecycle"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/traceparent"
 	"github.com/cuemby/warren/internal/tracing"
@@ -20,17 +19,17 @@ const maxParents = 16
 
 // tracingProposer records a span of each write.
 type tracingProposer struct {
-	next   loop.Proposer
+	next   state.Proposer
 	traces *Traces
 	writer string
 }
 
 // Proposer returns a proposer that records the writes of a control loop or of the API.
-func (t *Traces) Proposer(writer string, to loop.Proposer) loop.Proposer {
+func (t *Traces) Proposer(writer string, to state.Proposer) state.Proposer {
 	return tracingProposer{to, t, writer}
 }
 
-// Propose implements loop.Proposer.
+// Propose implements state.Proposer.
 func (w tracingProposer) Propose(ctx context.Context, transactions ...*state.Transaction) ([]error, error) {
 	parents := parents(ctx, transactions)
 	if len(parents) == 0 {

@@ -166,11 +166,11 @@ func (h *Handler) UpdateCluster(ctx context.Context, req *warrenv1.UpdateCluster
 func checkLimitsReady(s state.Snapshot, after *warrenv1.ClusterSpec) error {
 	before := s.Cluster().GetSpec()
 	if after.GetReserveHostAccess() && !before.GetReserveHostAccess() {
-		return admission.CheckFormat(s, state.ImagesFormat, "host access only for admins")
+		return admission.CheckFormat(s, state.Format3, "host access only for admins")
 	}
 	for stack, quota := range after.GetStackQuotas() {
 		if !proto.Equal(quota, before.GetStackQuotas()[stack]) {
-			return admission.CheckFormat(s, state.ImagesFormat, "quotas of stacks")
+			return admission.CheckFormat(s, state.Format3, "quotas of stacks")
 		}
 	}
 	return nil

@@ -62,7 +62,7 @@ func writeDashboard(ctx context.Context, a *authority.Authority, s state.Snapsho
 	}
 	if before == nil && after != nil {
 		// An older manager that becomes the leader would let services use the client secret.
-		if err := admission.CheckFormat(s, state.ImagesFormat, "the dashboard for a team"); err != nil {
+		if err := admission.CheckFormat(s, state.Format3, "the dashboard for a team"); err != nil {
 			return err
 		}
 	}

@@ -42,7 +42,7 @@ func checkIPv6Ready(s state.Snapshot) error {
 	}
 	// Every released version of a manager that knows this format also knows the IPv6 range. An older
 	// manager that becomes the leader would not send the range to the agents.
-	return admission.CheckFormat(s, state.ImagesFormat, "IPv6 on the overlay")
+	return admission.CheckFormat(s, state.Format3, "IPv6 on the overlay")
 }
 
 // maxNodeNames limits how many nodes an error names.

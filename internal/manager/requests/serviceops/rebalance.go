@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/cuemby/warren/internal/lifecycle"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/planning"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
@@ -36,7 +35,7 @@ func rebalance(s state.Snapshot, t *state.Transaction, call requests.Call, req *
 	}
 	// A transaction has a maximum size, so limit the number of tasks. If the user repeats the call, it
 	// moves the remaining tasks.
-	moves := planning.Rebalance(s, service, call.Now, loop.MaxOperations-1)
+	moves := planning.Rebalance(s, service, call.Now, state.MaxOperations-1)
 	for _, task := range moves.Tasks {
 		state.Update(t, task, func(task *warrenv1.Task) { task.Displaced = true })
 	}

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/placement"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/relay"
@@ -24,7 +23,7 @@ func (h *Handler) BackUpVolume(ctx context.Context, req *warrenv1.BackUpVolumeRe
 }
 
 // NewBackUp returns the implementation of BackUpVolume, for the backups of schedules.
-func NewBackUp(store *state.Store, proposer loop.Proposer, exchange *relay.Exchange) func(context.Context, *warrenv1.BackUpVolumeRequest, func(*warrenv1.BackUpVolumeResponse) error) error {
+func NewBackUp(store *state.Store, proposer state.Proposer, exchange *relay.Exchange) func(context.Context, *warrenv1.BackUpVolumeRequest, func(*warrenv1.BackUpVolumeResponse) error) error {
 	h := &Handler{Store: store, Write: requests.Writer{Store: store, Proposer: proposer}, Exchange: exchange}
 	return h.backUp
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/cuemby/warren/internal/id"
 	"github.com/cuemby/warren/internal/lifecycle"
-	"github.com/cuemby/warren/internal/manager/loop"
 	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/slot"
@@ -173,7 +172,7 @@ func userNames(s state.Snapshot, tasks []*warrenv1.Task) string {
 // ReleaseVolumes returns a function that removes the holds of the earlier leader's commands, which
 // ended with that leadership. Call ReleaseVolumes at the beginning of the leadership, because it finds
 // these holds in the current state.
-func ReleaseVolumes(store *state.Store, proposer loop.Proposer) func(context.Context) error {
+func ReleaseVolumes(store *state.Store, proposer state.Proposer) func(context.Context) error {
 	left := map[string]string{}
 	for c := range store.Snapshot().VolumeCopies("") {
 		if c.GetHold() != nil {

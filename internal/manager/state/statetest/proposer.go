@@ -32,7 +32,7 @@ func NewProposer(s *state.Store) *Proposer {
 // and after the entry. Call OnCommit before the first proposal.
 func (p *Proposer) OnCommit(f func(before, after state.Snapshot)) { p.observer = f }
 
-// Propose implements loop.Proposer.
+// Propose implements state.Proposer.
 func (p *Proposer) Propose(ctx context.Context, transactions ...*state.Transaction) ([]error, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
