@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cuemby/warren/internal/manager/controlloops"
+	"github.com/cuemby/warren/internal/manager/loops"
 )
 
 const module = "github.com/cuemby/warren/"
@@ -27,18 +27,18 @@ var programs = []string{"internal/manager", "internal/agent", "internal/ctl", "i
 // place.
 var guarded = map[string][]string{
 	"github.com/containerd/containerd": {"internal/agent/runtime", "internal/agent/images", "internal/registries", "test/"},
-	"github.com/hashicorp/raft":        {"internal/manager/consensus", "internal/manager/state", "internal/manager/rafttransport", "test/bench"},
+	"github.com/hashicorp/raft":        {"internal/manager/state/consensus", "internal/manager/state", "internal/manager/state/rafttransport", "test/bench"},
 	"github.com/cilium/statedb":        {"internal/manager/state"},
 	"github.com/alecthomas/kong":       {"cmd/warrenctl", "internal/ctl", "packaging/document", "internal/daemonflags"},
-	"github.com/prometheus/":           {"internal/metrics", "internal/manager/metrics", "internal/agent/metrics", "internal/ingress/metrics"},
-	"go.opentelemetry.io/":             {"internal/tracing", "internal/manager/traces", "internal/agent/traces", "internal/agent/logforward", "test/"},
+	"github.com/prometheus/":           {"internal/metrics", "internal/manager/telemetry/metrics", "internal/agent/metrics", "internal/ingress/metrics"},
+	"go.opentelemetry.io/":             {"internal/tracing", "internal/manager/telemetry/traces", "internal/agent/traces", "internal/agent/logforward", "test/"},
 	"golang.zx2c4.com/wireguard":       {"internal/agent/overlay/wireguard", "internal/agent/overlay", "test/"},
 	"github.com/google/nftables":       {"internal/agent/overlay/rules/nft", "internal/agent/overlay/rules/iptables", "test/"},
 	"github.com/coreos/go-iptables":    {"internal/agent/overlay/rules/iptables"},
 	"github.com/miekg/dns":             {"internal/agent/overlay/names", "test/"},
 	"github.com/godbus/dbus":           {"internal/agent/overlay/firewall"},
 	"github.com/caddyserver/":          {"internal/ingress/certificates"}, // certmagic
-	"github.com/minio/":                {"internal/manager/backupruns"},
+	"github.com/minio/":                {"internal/manager/backup/scheduled"},
 	module + "test/":                   {"test/"}, // no program depends on test code
 }
 
@@ -126,7 +126,7 @@ func TestOnlyManagerImportsItsAPI(t *testing.T) {
 // import that of another. The name of a loop is also the name of its package.
 func TestControlLoopsNeverImportEachOther(t *testing.T) {
 	loops, found := map[string]bool{}, 0
-	for _, l := range controlloops.New(controlloops.Dependencies{}) {
+	for _, l := range loops.New(loops.Dependencies{}) {
 		loops[module+"internal/manager/"+l.Declare().Name] = true
 	}
 	for _, p := range packages(t) {

@@ -3,7 +3,7 @@
 // a file (Check, Record). A program can read all formats up to its own format.
 //
 // Managers and agents write data in a new format only when all machines of the cluster have been
-// upgraded and work. Package internal/manager/format decides this, and agents receive the decision
+// upgraded and work. Package internal/manager/loops/format decides this, and agents receive the decision
 // in their sessions. Until then, they write data that the older version can read. Therefore
 // machines can be upgraded and downgraded one after the other.
 //

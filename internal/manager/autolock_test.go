@@ -15,7 +15,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/manager/keyring"
+	"github.com/cuemby/warren/internal/manager/trust/keyring"
 	"github.com/cuemby/warren/internal/unlockkey"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -14,8 +14,8 @@ import (
 
 	"github.com/cuemby/warren/internal/dataformat"
 	"github.com/cuemby/warren/internal/manager"
-	"github.com/cuemby/warren/internal/manager/consensus"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/manager/state/consensus"
 	"github.com/cuemby/warren/internal/pki"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

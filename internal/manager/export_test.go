@@ -1,7 +1,7 @@
 package manager
 
 import (
-	"github.com/cuemby/warren/internal/manager/membership"
+	"github.com/cuemby/warren/internal/manager/cluster/membership"
 	"github.com/cuemby/warren/internal/manager/state"
 )
 

@@ -7,16 +7,16 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/id"
-	"github.com/cuemby/warren/internal/manager/admission"
-	"github.com/cuemby/warren/internal/manager/alerting"
 	"github.com/cuemby/warren/internal/manager/backup"
-	"github.com/cuemby/warren/internal/manager/backupruns"
-	"github.com/cuemby/warren/internal/manager/controlloops"
-	"github.com/cuemby/warren/internal/manager/leadership"
-	"github.com/cuemby/warren/internal/manager/loop"
-	"github.com/cuemby/warren/internal/manager/newerimages"
+	"github.com/cuemby/warren/internal/manager/backup/scheduled"
+	"github.com/cuemby/warren/internal/manager/cluster/leadership"
+	"github.com/cuemby/warren/internal/manager/loops"
+	"github.com/cuemby/warren/internal/manager/loops/runner"
 	"github.com/cuemby/warren/internal/manager/requests/volumeops"
+	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/manager/workers/newerimages"
+	"github.com/cuemby/warren/internal/manager/workers/notifier"
 )
 
 // While more than manyNodes nodes connect, a manager with two processors can need longer for raft's
@@ -45,26 +45,26 @@ func (m *Manager) leaderWork(since time.Time) []leadership.Work {
 	images := newerimages.Worker{Checker: m.newerImages, Store: m.store, Proposer: m.proposer("images"), Logger: m.logger}
 	work := []leadership.Work{m.dispatcher.Run, backUp, m.newAlerts().Run, images.Run, m.comparisons.Run, m.membership.TrackReachable}
 	work = append(work, m.membership.RecordElection, m.membership.LeaveFullDisk)
-	for _, l := range controlloops.New(controlloops.Dependencies{NewID: id.New, LeadingSince: since, Build: admission.ThisBuild()}) {
+	for _, l := range loops.New(loops.Dependencies{NewID: id.New, LeadingSince: since, Build: admission.ThisBuild()}) {
 		work = append(work, func(ctx context.Context) error {
-			return loop.Run(ctx, m.store, m.proposer(l.Declare().Name), l, m.logger, m.metrics)
+			return runner.Run(ctx, m.store, m.proposer(l.Declare().Name), l, m.logger, m.metrics)
 		})
 	}
 	return work
 }
 
 // newAlerts returns the worker that sends messages about problems.
-func (m *Manager) newAlerts() *alerting.Worker {
-	return alerting.New(alerting.Options{
+func (m *Manager) newAlerts() *notifier.Worker {
+	return notifier.New(notifier.Options{
 		Store: m.store, Proposer: m.proposer("alerting"), Logger: m.logger,
-		Sender: &alerting.Sender{Secret: m.authority.OpenSecret},
+		Sender: &notifier.Sender{Secret: m.authority.OpenSecret},
 	})
 }
 
 // newBackups returns the worker that writes the backups of schedules.
-func (m *Manager) newBackups() *backupruns.Worker {
+func (m *Manager) newBackups() *scheduled.Worker {
 	proposer := m.proposer("backups")
-	return backupruns.New(backupruns.Options{
+	return scheduled.New(scheduled.Options{
 		Store: m.store, Proposer: proposer, Secret: m.authority.OpenSecret, Manager: m.identity.ID, Logger: m.logger,
 		Volume: volumeops.NewBackUp(m.store, proposer, m.exchange),
 		Cluster: func(w io.Writer, s state.Snapshot) error {

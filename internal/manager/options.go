@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/clusterspec"
-	"github.com/cuemby/warren/internal/manager/consensus"
+	"github.com/cuemby/warren/internal/manager/state/consensus"
 	metricsserver "github.com/cuemby/warren/internal/metrics"
 	"github.com/cuemby/warren/internal/tracing"
 )

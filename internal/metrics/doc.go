@@ -1,7 +1,7 @@
 // Package metrics provides what warren-manager and warren-agent share for their metrics: a registry
 // with the metrics that every process has, and the HTTP server from which Prometheus reads them.
 //
-// Each daemon's own metrics are defined only in internal/manager/metrics and
+// Each daemon's own metrics are defined only in internal/manager/telemetry/metrics and
 // internal/agent/metrics. The packages that do the work do not depend on Prometheus. They report
 // events to an observer interface, or return current values during a scrape.
 //

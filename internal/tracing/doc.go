@@ -4,7 +4,7 @@
 // recorded in this way: the code that observes the end of an operation also knows when the
 // operation began.
 //
-// This package does not decide what is traced: see internal/manager/traces and
+// This package does not decide what is traced: see internal/manager/telemetry/traces and
 // internal/agent/traces. Package traceparent identifies the trace that something belongs to. If no
 // receiver is configured, nothing in this package runs. Start with Start.
 package tracing

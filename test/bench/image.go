@@ -28,7 +28,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/imageshare"
-	"github.com/cuemby/warren/internal/manager/imagesources"
+	"github.com/cuemby/warren/internal/manager/dispatch/imagesources"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/pki"

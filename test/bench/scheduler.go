@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/id"
-	"github.com/cuemby/warren/internal/manager/scheduler"
+	"github.com/cuemby/warren/internal/manager/loops/scheduler"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/ingress/counts"
-	"github.com/cuemby/warren/internal/manager/requestcheck"
-	"github.com/cuemby/warren/internal/manager/rollout/policy"
+	"github.com/cuemby/warren/internal/manager/dispatch/requestcheck"
+	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -18,7 +18,7 @@ const (
 	oldRevision, newRevision = 1, 2
 
 	before    = 600 // requests before the rollout, but those of at least 5 s
-	monitor   = policy.DefaultMonitor
+	monitor   = rolloutpolicy.DefaultMonitor
 	taskStart = 500 * time.Millisecond
 	// reaction is the time from a report until the ingress nodes have withdrawn the new tasks.
 	reaction  = 100 * time.Millisecond

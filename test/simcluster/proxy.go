@@ -106,7 +106,7 @@ func (c *Cluster) serve(l net.Listener, serve func(*http.Server, net.Listener) e
 type requestBody struct{}
 
 // responseBody also ends the request when the response has ended. Without this, a stream that the
-// manager ends first would wait for the client: see the same type in internal/manager/forward.
+// manager ends first would wait for the client: see the same type in internal/manager/transport/forward.
 type responseBody struct {
 	io.ReadCloser
 	request io.Closer

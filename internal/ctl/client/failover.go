@@ -16,7 +16,7 @@ import (
 )
 
 // With these headers, managers report that a call was not executed, that an answer may be out of
-// date, and since when there is no leader (see internal/manager/forward).
+// date, and since when there is no leader (see internal/manager/transport/forward).
 const (
 	unexecutedHeader = "Warren-Not-Executed"
 	staleHeader      = "Warren-Stale"

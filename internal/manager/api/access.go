@@ -7,9 +7,9 @@ import (
 
 	"github.com/cuemby/warren/internal/access"
 	"github.com/cuemby/warren/internal/caller"
-	"github.com/cuemby/warren/internal/manager/forward"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/manager/transport/forward"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	. "github.com/cuemby/warren/internal/manager/api/apitest"
-	"github.com/cuemby/warren/internal/manager/consensus"
-	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/state/consensus"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/rpc/rpctest"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/cuemby/warren/internal/backupfile"
 	"github.com/cuemby/warren/internal/manager/backup"
-	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"

@@ -6,8 +6,8 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/manager/consensus"
-	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/state/consensus"
 )
 
 func TestAPIErrorShowsIfCallWasNotExecuted(t *testing.T) {

@@ -14,9 +14,9 @@ import (
 	"connectrpc.com/validate"
 
 	"github.com/cuemby/warren/internal/access"
-	"github.com/cuemby/warren/internal/manager/audit"
-	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/api/audit"
 	"github.com/cuemby/warren/internal/manager/requests/clusterops"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

@@ -24,9 +24,9 @@ import (
 
 	"github.com/cuemby/warren/internal/access"
 	. "github.com/cuemby/warren/internal/manager/api/apitest"
-	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/rpc/rpctest"

@@ -6,7 +6,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/manager/consensus"
+	"github.com/cuemby/warren/internal/manager/state/consensus"
 )
 
 // stopStreams returns an interceptor that ends streams when the manager begins to stop. The caller

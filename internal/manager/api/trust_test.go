@@ -9,8 +9,8 @@ import (
 
 	"github.com/cuemby/warren/internal/caller"
 	. "github.com/cuemby/warren/internal/manager/api/apitest"
-	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/rpc/rpctest"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"

@@ -6,8 +6,8 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/manager/authority"
-	"github.com/cuemby/warren/internal/manager/keyring"
+	"github.com/cuemby/warren/internal/manager/trust/authority"
+	"github.com/cuemby/warren/internal/manager/trust/keyring"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/unlockkey"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

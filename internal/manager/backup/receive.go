@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/backupfile"
-	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/manager/trust/authority"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 )
 

@@ -18,9 +18,9 @@ import (
 
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/clusterspec"
-	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/manager/turns"
+	"github.com/cuemby/warren/internal/manager/transport/throttle"
+	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/rpc"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -48,7 +48,7 @@ type leadership struct {
 	requests      func(node string, counts *warrenv1.RequestCounts) // nil for none
 	logger        *slog.Logger
 	peers         encodedPeers
-	senders       *turns.Queue
+	senders       *throttle.Queue
 	reportWriters sync.WaitGroup // the goroutines that write reports
 
 	mu       sync.Mutex
@@ -86,7 +86,7 @@ type leadership struct {
 func newLeadership(ctx context.Context, s state.Snapshot, d *Dispatcher) *leadership {
 	l := &leadership{
 		ctx: ctx, store: d.store, proposer: d.proposer, directory: d.directory, openSecret: d.openSecret, observer: d.observer, alive: d.alive, logger: d.logger,
-		nodeWriter: newNodeWriter(d.store, d.proposer, d.logger), senders: turns.New(sendersAtOnce), requests: d.requests,
+		nodeWriter: newNodeWriter(d.store, d.proposer, d.logger), senders: throttle.New(sendersAtOnce), requests: d.requests,
 		began: time.Now(), asked: map[string]struct{}{}, answered: map[string]struct{}{},
 		sessions: map[string]*session{}, audience: audience{}, needed: neededBy{}, peers: encodedPeers{nodes: map[string]encodedPeer{}}, formerly: map[string][]string{}, expected: map[string]chan struct{}{}, disconnected: map[string]time.Time{}, volumes: newVolumeReports(), kept: keptOutput{}, held: heldImages{},
 		missing: map[string][]*warrenv1.MissingImage{}, copiesDue: make(chan struct{}, 1), faultsDue: make(chan struct{}, 1),

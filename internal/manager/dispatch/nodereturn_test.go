@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/lifecycle"
-	"github.com/cuemby/warren/internal/manager/liveness"
-	"github.com/cuemby/warren/internal/manager/loop"
+	"github.com/cuemby/warren/internal/manager/loops/liveness"
+	"github.com/cuemby/warren/internal/manager/loops/runner"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -20,7 +20,7 @@ import (
 func (r *fixture) startLivenessLoop() {
 	ended := make(chan error, 1)
 	ctx := r.t.Context()
-	go func() { ended <- loop.Run(ctx, r.store, r.proposer, liveness.New(time.Now()), r.d.logger) }()
+	go func() { ended <- runner.Run(ctx, r.store, r.proposer, liveness.New(time.Now()), r.d.logger) }()
 	r.t.Cleanup(func() { <-ended })
 	synctest.Wait()
 }

@@ -15,8 +15,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/cuemby/warren/internal/lifecycle"
-	"github.com/cuemby/warren/internal/manager/loop"
-	"github.com/cuemby/warren/internal/manager/loop/looptest"
+	"github.com/cuemby/warren/internal/manager/loops/looptest"
+	"github.com/cuemby/warren/internal/manager/loops/runner"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
@@ -112,7 +112,7 @@ func TestAgentReportsOnlyTasksOfItsNode(t *testing.T) {
 func TestTaskReportChangesOnlyTaskStatus(t *testing.T) {
 	s := statetest.New(t, statetest.Task("t1", "web", 1, "n1")).Snapshot()
 	transaction := decideStatus(s, "n1", "t1", taskReport("t1", 1, failed, time.Now(), "").GetStatus(), time.Now())
-	looptest.CheckOutputs(t, s, transaction, loop.Output{Table: statev1.Table_TABLE_TASK, Update: []string{"status"}})
+	looptest.CheckOutputs(t, s, transaction, runner.Output{Table: statev1.Table_TABLE_TASK, Update: []string{"status"}})
 	if again := decideStatus(s, "n1", "t1", s.Task("t1").GetStatus(), time.Now()); again != nil {
 		t.Error("a report without changes is written")
 	}

@@ -10,8 +10,8 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/cuemby/warren/internal/lifecycle"
-	"github.com/cuemby/warren/internal/manager/rollout/policy"
-	"github.com/cuemby/warren/internal/manager/slot"
+	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
+	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/specs"
@@ -22,7 +22,7 @@ import (
 // replacement now. The lost task's node was cut off from the managers, but perhaps not from the
 // file server.
 func mustKill(s state.Snapshot, t *warrenv1.Task, spec *warrenv1.TaskSpec, volumes map[string]*warrenv1.Volume) bool {
-	if t.GetStatus().GetState() != warrenv1.TaskState_TASK_STATE_LOST || t.GetSlot() == 0 || !policy.StopFirst(s.Service(t.GetServiceId())) {
+	if t.GetStatus().GetState() != warrenv1.TaskState_TASK_STATE_LOST || t.GetSlot() == 0 || !rolloutpolicy.StopFirst(s.Service(t.GetServiceId())) {
 		return false
 	}
 	shared := false

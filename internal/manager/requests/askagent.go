@@ -5,8 +5,8 @@ import (
 	"errors"
 	"io"
 
-	"github.com/cuemby/warren/internal/manager/refusal"
-	"github.com/cuemby/warren/internal/manager/relay"
+	"github.com/cuemby/warren/internal/manager/dispatch/relay"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

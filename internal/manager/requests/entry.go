@@ -1,8 +1,8 @@
 package requests
 
 import (
-	"github.com/cuemby/warren/internal/manager/condition"
-	"github.com/cuemby/warren/internal/manager/netconfig"
+	"github.com/cuemby/warren/internal/manager/rules/condition"
+	"github.com/cuemby/warren/internal/manager/rules/netconfig"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

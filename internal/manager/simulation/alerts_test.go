@@ -17,11 +17,11 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/manager/alerting"
-	"github.com/cuemby/warren/internal/manager/alerts"
-	"github.com/cuemby/warren/internal/manager/loop"
+	"github.com/cuemby/warren/internal/manager/loops/alerts"
+	"github.com/cuemby/warren/internal/manager/loops/runner"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/manager/workers/notifier"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -69,8 +69,8 @@ func opsReceiver() []*warrenv1.AlertReceiver {
 }
 
 // newAlertWorker returns the worker of one leader, which sends all messages to this URL.
-func newAlertWorker(store *state.Store, proposer state.Proposer, url string) *alerting.Worker {
-	return alerting.New(alerting.Options{Store: store, Proposer: proposer, Logger: slog.New(slog.DiscardHandler), Sender: &alerting.Sender{
+func newAlertWorker(store *state.Store, proposer state.Proposer, url string) *notifier.Worker {
+	return notifier.New(notifier.Options{Store: store, Proposer: proposer, Logger: slog.New(slog.DiscardHandler), Sender: &notifier.Sender{
 		Secret: func(state.Snapshot, string, uint64) ([]byte, error) { return []byte(url), nil },
 	}})
 }
@@ -263,7 +263,7 @@ func TestNoAlertIsLostDespiteFailingLeaders(t *testing.T) {
 				var running sync.WaitGroup
 				running.Go(func() {
 					defer cancel() // a failed write ends the leadership
-					_ = loop.Run(ctx, store, proposer, alerts.New(), slog.New(slog.DiscardHandler))
+					_ = runner.Run(ctx, store, proposer, alerts.New(), slog.New(slog.DiscardHandler))
 				})
 				running.Go(func() { _ = newAlertWorker(store, proposer, "https://ops.example.com/"+name).Run(ctx) })
 				running.Wait()

@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/manager/controlloops"
-	"github.com/cuemby/warren/internal/manager/loop"
+	"github.com/cuemby/warren/internal/manager/loops"
+	"github.com/cuemby/warren/internal/manager/loops/runner"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/specs"
@@ -59,12 +59,12 @@ func TestControlLoopsReactToDeclaredInputs(t *testing.T) {
 			VolumeBackup: &warrenv1.ScheduledVolumeBackup{Volume: "data"},
 		}}},
 		&statev1.Member{Meta: &warrenv1.Meta{Id: "m1"}}).Snapshot()
-	dependencies := controlloops.Dependencies{NewID: statetest.Counter("t"), LeadingSince: statetest.Epoch, Build: newest}
-	for i, l := range controlloops.New(dependencies) {
+	dependencies := loops.Dependencies{NewID: statetest.Counter("t"), LeadingSince: statetest.Epoch, Build: newest}
+	for i, l := range loops.New(dependencies) {
 		watched := map[statev1.Table]bool{}
 		for o := range s.Objects() {
 			for _, change := range []state.Change{{After: o}, {Before: o}} {
-				if notices(t, controlloops.New(dependencies)[i], s, change) {
+				if notices(t, loops.New(dependencies)[i], s, change) {
 					watched[state.KeyOf(o).Table] = true
 				}
 			}
@@ -73,17 +73,17 @@ func TestControlLoopsReactToDeclaredInputs(t *testing.T) {
 		for number := range statev1.Table_name {
 			table := statev1.Table(number)
 			if declared := slices.Contains(d.Inputs, table); declared != watched[table] {
-				t.Errorf("%s: declares %s: %v; takes notice of it: %v", d.Name, loop.TableName(table), declared, watched[table])
+				t.Errorf("%s: declares %s: %v; takes notice of it: %v", d.Name, runner.TableName(table), declared, watched[table])
 			}
 		}
 	}
 }
 
-// notices reports whether a loop reacts to a change. A loop that handles keys (loop.Keyed) reacts
+// notices reports whether a loop reacts to a change. A loop that handles keys (runner.Keyed) reacts
 // if the change affects one of its keys. Any other loop reacts if the change affects the loop's
 // memory.
-func notices(t *testing.T, l loop.Loop, s state.Snapshot, change state.Change) bool {
-	if keyed, ok := l.(*loop.Keyed); ok {
+func notices(t *testing.T, l runner.Loop, s state.Snapshot, change state.Change) bool {
+	if keyed, ok := l.(*runner.Keyed); ok {
 		return len(slices.Collect(keyed.Affected(s, change))) > 0
 	}
 	if change.After == nil {
@@ -97,7 +97,7 @@ func notices(t *testing.T, l loop.Loop, s state.Snapshot, change state.Change) b
 
 // memory returns a description of everything that a loop remembers. Two descriptions differ if the
 // loop's memory differs. Objects of the state are compared by their address.
-func memory(l loop.Loop) []string {
+func memory(l runner.Loop) []string {
 	var all []string
 	seen := map[uintptr]bool{}
 	var walk func(v reflect.Value)

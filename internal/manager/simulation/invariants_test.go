@@ -10,10 +10,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/lifecycle"
-	"github.com/cuemby/warren/internal/manager/placement"
-	"github.com/cuemby/warren/internal/manager/progress"
-	"github.com/cuemby/warren/internal/manager/rollout/policy"
-	"github.com/cuemby/warren/internal/manager/slot"
+	"github.com/cuemby/warren/internal/manager/rules/placement"
+	"github.com/cuemby/warren/internal/manager/rules/progress"
+	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
+	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -239,7 +239,7 @@ func checkRollout(s state.Snapshot, service *warrenv1.Service) error {
 		return fmt.Errorf("revision %d, its current one, is gone", service.GetRevision())
 	case !proto.Equal(current.GetTask(), service.GetSpec().GetTask()):
 		return fmt.Errorf("revision %d is not what the service says", service.GetRevision())
-	case policy.Underway(r) && (s.Revision(id, r.GetFrom()) == nil || s.Revision(id, r.GetTo()) == nil):
+	case rolloutpolicy.Underway(r) && (s.Revision(id, r.GetFrom()) == nil || s.Revision(id, r.GetTo()) == nil):
 		return fmt.Errorf("a revision of its rollout from %d to %d is gone", r.GetFrom(), r.GetTo())
 	}
 	return nil
@@ -275,7 +275,7 @@ func checkStrength(s state.Snapshot, before, after *warrenv1.Task) error {
 // order: tasks of revisions with a share above 0; if none of these serves, tasks of revisions whose
 // share is 0; and if none of these serves either, tasks of all other revisions.
 func sentConnections(s state.Snapshot, service *warrenv1.Service, stopped *warrenv1.Task) func(revision uint64) bool {
-	parts := policy.Shares(service)
+	parts := rolloutpolicy.Shares(service)
 	if parts == nil {
 		return func(uint64) bool { return true }
 	}
@@ -305,10 +305,10 @@ func sentConnections(s state.Snapshot, service *warrenv1.Service, stopped *warre
 // first batch plus the number of slots that may fail. Slots whose old task must leave its node do
 // not count: if the first batch was good, these slots are updated when their task moves.
 func checkHarm(s state.Snapshot, service *warrenv1.Service) error {
-	p := policy.Of(service)
+	p := rolloutpolicy.Of(service)
 	r := service.GetRollout()
 	if service == nil || p.StopFirst || p.Strategy != warrenv1.RolloutStrategy_ROLLOUT_STRATEGY_ROLLING || p.Action == warrenv1.FailureAction_FAILURE_ACTION_CONTINUE ||
-		r.GetRollback() || !policy.Underway(r) || r.GetTo() != service.GetRevision() || service.GetSpec().GetLabels()["changed"] != "" ||
+		r.GetRollback() || !rolloutpolicy.Underway(r) || r.GetTo() != service.GetRevision() || service.GetSpec().GetLabels()["changed"] != "" ||
 		p.Monitor < sickWithin || strings.HasPrefix(service.GetSpec().GetTask().GetContainer().GetImage(), goodImage) {
 		return nil
 	}

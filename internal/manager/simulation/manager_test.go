@@ -12,11 +12,11 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/cuemby/warren/internal/dataformat"
-	"github.com/cuemby/warren/internal/manager/admission"
-	"github.com/cuemby/warren/internal/manager/controlloops"
 	"github.com/cuemby/warren/internal/manager/dispatch"
-	"github.com/cuemby/warren/internal/manager/loop"
-	"github.com/cuemby/warren/internal/manager/loop/looptest"
+	"github.com/cuemby/warren/internal/manager/loops"
+	"github.com/cuemby/warren/internal/manager/loops/looptest"
+	"github.com/cuemby/warren/internal/manager/loops/runner"
+	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -47,9 +47,9 @@ func newManager(store *state.Store, proposer state.Proposer, newID func() string
 func (m *manager) lead() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	for _, l := range controlloops.New(controlloops.Dependencies{NewID: m.newID, LeadingSince: time.Now(), Build: newest}) {
+	for _, l := range loops.New(loops.Dependencies{NewID: m.newID, LeadingSince: time.Now(), Build: newest}) {
 		running.Go(func() {
-			_ = loop.Run(ctx, m.store, m.proposer, looptest.Strict(l, m.undeclared), slog.New(slog.DiscardHandler))
+			_ = runner.Run(ctx, m.store, m.proposer, looptest.Strict(l, m.undeclared), slog.New(slog.DiscardHandler))
 		})
 	}
 	running.Go(func() { _ = m.dispatcher.Run(ctx) })

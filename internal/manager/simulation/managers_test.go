@@ -15,13 +15,13 @@ import (
 
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/manager/api"
-	"github.com/cuemby/warren/internal/manager/authority"
-	"github.com/cuemby/warren/internal/manager/consensus"
-	"github.com/cuemby/warren/internal/manager/consensus/consensustest"
-	"github.com/cuemby/warren/internal/manager/events"
-	"github.com/cuemby/warren/internal/manager/loop"
+	"github.com/cuemby/warren/internal/manager/loops/runner"
+	"github.com/cuemby/warren/internal/manager/queries/events"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/manager/state/consensus"
+	"github.com/cuemby/warren/internal/manager/state/consensus/consensustest"
+	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/rpc"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -162,7 +162,7 @@ func (p *peer) begin(ctx context.Context, node *consensus.Node) (end func()) {
 		for ctx.Err() == nil {
 			if node.Barrier(ctx) == nil {
 				p.leading.Store(true)
-				_ = loop.Run(ctx, p.store, node, &gravedigger{}, slog.New(slog.DiscardHandler))
+				_ = runner.Run(ctx, p.store, node, &gravedigger{}, slog.New(slog.DiscardHandler))
 			}
 			p.leading.Store(false)
 			select {
@@ -210,18 +210,18 @@ func (m part) Ready(ctx context.Context) error {
 // gravedigger is a control loop that deletes removed services, as the replicas loop does.
 type gravedigger struct{ removed map[string]bool }
 
-// Declare implements loop.Loop.
-func (g *gravedigger) Declare() loop.Declaration {
-	return loop.Declaration{
+// Declare implements runner.Loop.
+func (g *gravedigger) Declare() runner.Declaration {
+	return runner.Declaration{
 		Name:   "gravedigger",
 		Inputs: []statev1.Table{statev1.Table_TABLE_SERVICE},
-		Outputs: []loop.Output{
+		Outputs: []runner.Output{
 			{Table: statev1.Table_TABLE_SERVICE, Delete: true}, {Table: statev1.Table_TABLE_REVISION, Delete: true},
 		},
 	}
 }
 
-// Reset implements loop.Loop.
+// Reset implements runner.Loop.
 func (g *gravedigger) Reset(s state.Snapshot) {
 	g.removed = map[string]bool{}
 	for service := range s.Services() {
@@ -231,7 +231,7 @@ func (g *gravedigger) Reset(s state.Snapshot) {
 	}
 }
 
-// Observe implements loop.Loop.
+// Observe implements runner.Loop.
 func (g *gravedigger) Observe(_ state.Snapshot, changes []state.Change) {
 	for _, c := range changes {
 		if service, ok := c.After.(*warrenv1.Service); ok && service.GetRemoving() {
@@ -240,9 +240,9 @@ func (g *gravedigger) Observe(_ state.Snapshot, changes []state.Change) {
 	}
 }
 
-// Decide implements loop.Loop.
-func (g *gravedigger) Decide(s state.Snapshot, now time.Time) loop.Decision {
-	var d loop.Decision
+// Decide implements runner.Loop.
+func (g *gravedigger) Decide(s state.Snapshot, now time.Time) runner.Decision {
+	var d runner.Decision
 	for id := range g.removed {
 		delete(g.removed, id)
 		service := s.Service(id)
@@ -254,13 +254,13 @@ func (g *gravedigger) Decide(s state.Snapshot, now time.Time) loop.Decision {
 		for r := range s.Revisions(id) {
 			tx.Delete(r)
 		}
-		d.Proposals = append(d.Proposals, loop.Proposal{Key: id, Transaction: tx})
+		d.Proposals = append(d.Proposals, runner.Proposal{Key: id, Transaction: tx})
 	}
 	return d
 }
 
-// Refused implements loop.Loop.
-func (g *gravedigger) Refused(p loop.Proposal) { g.removed[p.Key] = true }
+// Refused implements runner.Loop.
+func (g *gravedigger) Refused(p runner.Proposal) { g.removed[p.Key] = true }
 
 // differ returns an error that describes how the states of two managers differ, or nil if the
 // states are equal.

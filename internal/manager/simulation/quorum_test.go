@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cuemby/warren/internal/manager/consensus"
-	"github.com/cuemby/warren/internal/manager/consensus/consensustest"
+	"github.com/cuemby/warren/internal/manager/state/consensus"
+	"github.com/cuemby/warren/internal/manager/state/consensus/consensustest"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 	"github.com/cuemby/warren/test/history"
 )

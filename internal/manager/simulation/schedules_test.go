@@ -18,10 +18,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/cron"
-	"github.com/cuemby/warren/internal/manager/loop"
-	"github.com/cuemby/warren/internal/manager/loop/looptest"
-	"github.com/cuemby/warren/internal/manager/replicas"
-	scheduleloop "github.com/cuemby/warren/internal/manager/schedules"
+	"github.com/cuemby/warren/internal/manager/loops/looptest"
+	"github.com/cuemby/warren/internal/manager/loops/replicas"
+	"github.com/cuemby/warren/internal/manager/loops/runner"
+	scheduleloop "github.com/cuemby/warren/internal/manager/loops/schedules"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -266,12 +266,12 @@ func (p *unreliable) Propose(ctx context.Context, transactions ...*state.Transac
 
 // skewed is a loop on a machine whose clock is ahead, or behind if the time is negative.
 type skewed struct {
-	loop.Loop
+	runner.Loop
 	ahead time.Duration
 }
 
-// Decide implements loop.Loop.
-func (l skewed) Decide(s state.Snapshot, now time.Time) loop.Decision {
+// Decide implements runner.Loop.
+func (l skewed) Decide(s state.Snapshot, now time.Time) runner.Decision {
 	d := l.Loop.Decide(s, now.Add(l.ahead))
 	if !d.Wake.IsZero() {
 		d.Wake = d.Wake.Add(-l.ahead)
@@ -285,11 +285,11 @@ func (k *timekeeper) lead(d, ahead time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	var running sync.WaitGroup
-	for _, l := range []loop.Loop{scheduleloop.New(k.newID), replicas.New(k.newID)} {
+	for _, l := range []runner.Loop{scheduleloop.New(k.newID), replicas.New(k.newID)} {
 		strict := looptest.Strict(l, func(err error) { k.breaks(&breach{rule: ruleOutputs, err: err}) })
 		running.Go(func() {
 			defer cancel()
-			_ = loop.Run(ctx, k.store, k.proposer, skewed{strict, ahead}, slog.New(slog.DiscardHandler))
+			_ = runner.Run(ctx, k.store, k.proposer, skewed{strict, ahead}, slog.New(slog.DiscardHandler))
 		})
 	}
 	running.Wait()

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"pgregory.net/rapid"
 
-	"github.com/cuemby/warren/internal/manager/controlloops"
-	"github.com/cuemby/warren/internal/manager/loop"
-	"github.com/cuemby/warren/internal/manager/loop/looptest"
+	"github.com/cuemby/warren/internal/manager/loops"
+	"github.com/cuemby/warren/internal/manager/loops/looptest"
+	"github.com/cuemby/warren/internal/manager/loops/runner"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/specs"
@@ -69,21 +69,21 @@ func TestControlLoopsSettleFromAnyState(t *testing.T) {
 // decision is one loop's decision about a whole state.
 type decision struct {
 	loop   string
-	decide func(state.Snapshot, time.Time) loop.Decision
+	decide func(state.Snapshot, time.Time) runner.Decision
 }
 
 // decisions returns the decision functions of all loops. The ids of new tasks depend only on the
 // round, so that the same decision can be made twice.
 func decisions(t *rapid.T, round int) []decision {
 	// Create new loops for each decision, so that no loop remembers the previous one.
-	build := func(i int) loop.Loop {
-		return controlloops.New(controlloops.Dependencies{
+	build := func(i int) runner.Loop {
+		return loops.New(loops.Dependencies{
 			NewID: statetest.Counter(fmt.Sprintf("%d-%d-", round, i)), LeadingSince: statetest.Epoch, Build: newest,
 		})[i]
 	}
 	var all []decision
-	for i, l := range controlloops.New(controlloops.Dependencies{}) {
-		all = append(all, decision{l.Declare().Name, func(s state.Snapshot, now time.Time) loop.Decision {
+	for i, l := range loops.New(loops.Dependencies{}) {
+		all = append(all, decision{l.Declare().Name, func(s state.Snapshot, now time.Time) runner.Decision {
 			l := looptest.Strict(build(i), func(err error) { t.Error(err) })
 			l.Reset(s)
 			return l.Decide(s, now)
@@ -93,8 +93,8 @@ func decisions(t *rapid.T, round int) []decision {
 }
 
 // same reports whether two decisions have the same proposals and wake time.
-func same(a, b loop.Decision) bool {
-	entry := func(d loop.Decision) proto.Message {
+func same(a, b runner.Decision) bool {
+	entry := func(d runner.Decision) proto.Message {
 		e := &statev1.Entry{}
 		for _, p := range d.Proposals {
 			e.Transactions = append(e.Transactions, p.Transaction.Message())

@@ -14,7 +14,7 @@
 //
 //   - add its message to the Object and Table of proto/warren/state/v1/transaction.proto
 //   - write its file, and add its descriptor to the list
-//   - add the events that its changes cause, in internal/manager/events
+//   - add the events that its changes cause, in internal/manager/queries/events
 //
 // The package makes no decisions, reads no clock and uses no random numbers. So every replica and
 // every replay of the log has the same result.

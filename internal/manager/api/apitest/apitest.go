@@ -24,16 +24,16 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/caller"
-	"github.com/cuemby/warren/internal/manager/admission"
 	"github.com/cuemby/warren/internal/manager/api"
-	"github.com/cuemby/warren/internal/manager/authority"
 	"github.com/cuemby/warren/internal/manager/dispatch"
-	"github.com/cuemby/warren/internal/manager/events"
-	"github.com/cuemby/warren/internal/manager/logstream"
-	"github.com/cuemby/warren/internal/manager/relay"
+	"github.com/cuemby/warren/internal/manager/dispatch/relay"
+	"github.com/cuemby/warren/internal/manager/queries/events"
+	"github.com/cuemby/warren/internal/manager/queries/logstream"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/manager/trust/authority"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -6,10 +6,10 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/api"
 	"github.com/cuemby/warren/internal/manager/backup"
-	"github.com/cuemby/warren/internal/manager/consensus"
-	"github.com/cuemby/warren/internal/manager/keyring"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/manager/state/consensus"
+	"github.com/cuemby/warren/internal/manager/trust/keyring"
 	"github.com/cuemby/warren/internal/unlockkey"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

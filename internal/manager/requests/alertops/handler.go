@@ -9,13 +9,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/clusterspec"
-	"github.com/cuemby/warren/internal/manager/alerting"
-	"github.com/cuemby/warren/internal/manager/alerts"
-	"github.com/cuemby/warren/internal/manager/authority"
-	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/loops/alerts"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/secretops"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/manager/trust/authority"
+	"github.com/cuemby/warren/internal/manager/workers/notifier"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
@@ -127,7 +127,7 @@ func (h *Handler) TestAlert(ctx context.Context, req *warrenv1.TestAlertRequest)
 	if err != nil {
 		return nil, err
 	}
-	failure := (&alerting.Sender{Secret: h.Authority.OpenSecret}).Test(ctx, s, receiver)
+	failure := (&notifier.Sender{Secret: h.Authority.OpenSecret}).Test(ctx, s, receiver)
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}

@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/cuemby/warren/internal/clusterspec"
-	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

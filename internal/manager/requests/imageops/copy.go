@@ -5,9 +5,9 @@ import (
 	"crypto/rand"
 	"errors"
 
-	"github.com/cuemby/warren/internal/manager/imagesources"
-	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/dispatch/imagesources"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"github.com/cuemby/warren/internal/caller"
-	"github.com/cuemby/warren/internal/manager/imagecopies"
-	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/dispatch/imagecopies"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/specs"

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/cuemby/warren/internal/caller"
-	"github.com/cuemby/warren/internal/manager/newerimages"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/workers/newerimages"
 	"github.com/cuemby/warren/internal/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

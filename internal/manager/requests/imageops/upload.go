@@ -5,8 +5,8 @@ import (
 	"math"
 	"sync/atomic"
 
-	"github.com/cuemby/warren/internal/manager/refusal"
-	"github.com/cuemby/warren/internal/manager/relay"
+	"github.com/cuemby/warren/internal/manager/dispatch/relay"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

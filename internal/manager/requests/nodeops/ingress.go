@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cuemby/warren/internal/manager/netconfig"
-	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/rules/netconfig"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/manager/authority"
-	"github.com/cuemby/warren/internal/manager/netconfig"
-	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/rules/netconfig"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/manager/admission"
-	"github.com/cuemby/warren/internal/manager/netconfig"
+	"github.com/cuemby/warren/internal/manager/rules/admission"
+	"github.com/cuemby/warren/internal/manager/rules/netconfig"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"

@@ -3,7 +3,7 @@ package secretops
 import (
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

@@ -3,7 +3,7 @@ package serviceops
 import (
 	"context"
 
-	"github.com/cuemby/warren/internal/manager/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/cuemby/warren/internal/manager/rollout/policy"
+	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/texts"
@@ -109,7 +109,7 @@ func checkPolicy(name string, p, whole *warrenv1.UpdatePolicy) []reason.Problem 
 // checkSideBySide refuses a strategy that runs tasks of two revisions at the same time if these
 // tasks need the same port of their node.
 func checkSideBySide(spec *warrenv1.ServiceSpec, name string, p, whole *warrenv1.UpdatePolicy) []reason.Problem {
-	strategy := policy.Strategy(spec, name == "rollback")
+	strategy := rolloutpolicy.Strategy(spec, name == "rollback")
 	if strategy != blueGreen && strategy != canary || name == "rollback" && p == nil {
 		// The service has no policy for rollbacks, so it uses its policy for updates. The error is
 		// already reported for that policy.

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/cuemby/warren/internal/lifecycle"
-	"github.com/cuemby/warren/internal/manager/planning"
-	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/requests/planning"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

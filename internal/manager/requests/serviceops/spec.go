@@ -8,11 +8,11 @@ import (
 
 	"github.com/distribution/reference"
 
-	"github.com/cuemby/warren/internal/manager/admission"
-	"github.com/cuemby/warren/internal/manager/placement"
-	"github.com/cuemby/warren/internal/manager/refusal"
-	"github.com/cuemby/warren/internal/manager/rollout/policy"
-	"github.com/cuemby/warren/internal/manager/slot"
+	"github.com/cuemby/warren/internal/manager/rules/admission"
+	"github.com/cuemby/warren/internal/manager/rules/placement"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
+	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/reason"
 	"github.com/cuemby/warren/internal/specs"
@@ -157,7 +157,7 @@ func unpushedWarning(s state.Snapshot, spec *warrenv1.ServiceSpec) string {
 // has stopped, although both write to the same files. If several tasks use the files at the same
 // time anyway, there is no warning.
 func orderWarning(spec *warrenv1.ServiceSpec) string {
-	if policy.StopFirst(&warrenv1.Service{Spec: spec}) {
+	if rolloutpolicy.StopFirst(&warrenv1.Service{Spec: spec}) {
 		return ""
 	}
 	for m := range specs.WrittenMounts(spec.GetTask()) {

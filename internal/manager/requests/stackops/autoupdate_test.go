@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	. "github.com/cuemby/warren/internal/manager/api/apitest"
-	"github.com/cuemby/warren/internal/manager/autoupdate"
+	"github.com/cuemby/warren/internal/manager/loops/autoupdate"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/specs"

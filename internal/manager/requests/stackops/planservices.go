@@ -11,10 +11,10 @@ import (
 
 	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/id"
-	"github.com/cuemby/warren/internal/manager/admission"
-	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/serviceops"
+	"github.com/cuemby/warren/internal/manager/rules/admission"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
 	"github.com/cuemby/warren/internal/traceparent"

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/manager/deploys"
+	"github.com/cuemby/warren/internal/manager/loops/deploys"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/texts"

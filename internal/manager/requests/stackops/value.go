@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/secretops"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/specs"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/id"
-	"github.com/cuemby/warren/internal/manager/condition"
-	"github.com/cuemby/warren/internal/manager/refusal"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/rules/condition"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

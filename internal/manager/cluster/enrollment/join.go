@@ -1,0 +1,282 @@
+package enrollment
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/cuemby/warren/internal/dataformat"
+	"github.com/cuemby/warren/internal/jointoken"
+	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/state/consensus"
+	"github.com/cuemby/warren/internal/manager/trust/authority"
+	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/version"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// The time before the next attempt to join a cluster. It doubles from the first value to the last.
+const (
+	firstJoinWait = 500 * time.Millisecond
+	lastJoinWait  = 15 * time.Second
+	// enlistTimeout limits one attempt to receive the log and become a voter.
+	enlistTimeout = time.Minute
+)
+
+// A manager joins in two steps. First it exchanges the token for a certificate and the cluster's
+// key, and saves them. The cluster adds it to the list of managers before it answers. In the second
+// step the manager receives the log from the leader, and becomes a voter after that. The file
+// joiningFile exists until the second step is complete. If the manager is killed, it finds this
+// file after its next start and continues.
+
+const joiningFile = "joining.json"
+
+// joinState is the content of joiningFile.
+type joinState struct {
+	Managers []string `json:"managers"`
+}
+
+func (e *Enrollment) joiningPath() string { return filepath.Join(e.o.DataDir, joiningFile) }
+
+// joining reports whether the manager is joining a cluster and has not completed the second step.
+func (e *Enrollment) joining() bool {
+	_, err := os.Stat(e.joiningPath())
+	return err == nil
+}
+
+// Join implements api.Local.
+func (e *Enrollment) Join(ctx context.Context, token string, managers []string, given requests.Addresses) error {
+	parsed, err := jointoken.Parse(token)
+	if err != nil {
+		return refusal.InvalidField("token", err.Error())
+	}
+	if parsed.Role != warrenv1.Role_ROLE_MANAGER {
+		return refusal.InvalidField("token", "it is a worker's: on this machine `warrenctl cluster join` gives it to warren-agent; "+
+			"for a manager use the token that `warrenctl cluster join-token manager` prints")
+	}
+	e.o.Running.Lock()
+	defer e.o.Running.Unlock()
+	joined, err := e.memberOf(parsed.Digest)
+	if err != nil {
+		return err
+	}
+	if !joined {
+		if err := e.setAddresses(ctx, given); err != nil {
+			return err
+		}
+		if err := e.requestCertificate(ctx, parsed, token, managers); err != nil {
+			// The next attempt may name no address, and must not use the one of this attempt.
+			forgotten := e.o.Listener.ForgetAdvertised()
+			e.o.Node.UpdateAddr()
+			return errors.Join(err, forgotten)
+		}
+		e.o.Logger.Info("joining a cluster as a manager", "manager", e.o.Identity.ID(), "managers", managers)
+	}
+	return e.enlist(ctx)
+}
+
+// memberOf reports whether the manager already belongs to the cluster whose CA has this digest. It
+// fails with consensus.ErrInitialized if the manager belongs to another cluster.
+func (e *Enrollment) memberOf(digest string) (bool, error) {
+	mine := e.o.Credentials.Get()
+	if mine == nil {
+		initialized, err := e.o.Node.Initialized()
+		if err == nil && initialized {
+			err = fmt.Errorf("%w: let this manager leave that cluster first (`warrenctl cluster leave`)", consensus.ErrInitialized)
+		}
+		return false, err
+	}
+	for _, root := range mine.Roots() {
+		if pki.Digest(root) == digest {
+			return true, nil
+		}
+	}
+	return false, fmt.Errorf("%w, %s: let this manager leave that cluster first (`warrenctl cluster leave`)", consensus.ErrInitialized, mine.Identity().Cluster)
+}
+
+// requestCertificate is the first step of a join. It exchanges the token for a certificate and the
+// cluster's key.
+func (e *Enrollment) requestCertificate(ctx context.Context, parsed jointoken.Token, token string, managers []string) error {
+	key, err := e.o.Identity.PrivateKey()
+	if err != nil {
+		return err
+	}
+	var answer *warrenv1.JoinResponse
+	var failed []error
+	for _, addr := range managers {
+		request, err := pki.NewRequest(key, time.Now())
+		if err != nil {
+			return err
+		}
+		client, closeClient := dial(addr, pki.PinnedConfig(parsed.Digest))
+		res, err := client.Join(ctx, &warrenv1.JoinRequest{Token: token, Certificate: request, Manager: e.enlisting()})
+		closeClient()
+		if err == nil {
+			answer = res
+			break
+		}
+		failed = append(failed, fmt.Errorf("join the cluster through %s: %w", addr, err))
+	}
+	if answer == nil {
+		return rpc.FromRemote(errors.Join(failed...))
+	}
+	mine, err := pki.New(key, answer.GetCertificate(), answer.GetRoots(), answer.GetBridge())
+	if err != nil {
+		return fmt.Errorf("join: check the received certificate: %w", err)
+	}
+	if got := mine.Identity(); got.Role != warrenv1.Role_ROLE_MANAGER || got.Name != e.o.Identity.ID() {
+		return fmt.Errorf("join: the received certificate is for %s %s", pki.RoleName(got.Role), got.Name)
+	}
+	clusterKey, err := authority.ParseKey(answer.GetClusterKey())
+	if err != nil {
+		return fmt.Errorf("join: %w", err)
+	}
+	// The certificate is saved last, because a manager with a certificate counts as a member, and a
+	// member needs the cluster's key and the file joiningFile.
+	if err := e.o.Keys.SaveClusterKey(clusterKey); err != nil {
+		return err
+	}
+	var others []string
+	for _, addr := range append(answer.GetManagers(), managers...) {
+		if addr != e.o.Listener.Advertised() && !slices.Contains(others, addr) {
+			others = append(others, addr)
+		}
+	}
+	text, err := json.Marshal(joinState{Managers: others})
+	if err == nil {
+		err = pki.WriteSecret(e.joiningPath(), append(text, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("save which cluster to join: %w", err)
+	}
+	if err := e.o.Keys.SaveCredentials(mine); err != nil {
+		return err
+	}
+	e.o.Authority.SetKey(clusterKey)
+	e.o.Credentials.Set(mine)
+	e.o.Changed()
+	return nil
+}
+
+// enlist is the second step of a join. The manager receives the log and becomes a voter. If the
+// step is already complete, enlist does nothing.
+func (e *Enrollment) enlist(ctx context.Context) error {
+	text, err := os.ReadFile(e.joiningPath())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	var j joinState
+	if err == nil {
+		err = json.Unmarshal(text, &j)
+	}
+	if err != nil {
+		return fmt.Errorf("read from %s which cluster to join: %w", e.joiningPath(), err)
+	}
+	var failed []error
+	for _, addr := range j.Managers {
+		err := e.enlistAt(ctx, addr)
+		if err == nil {
+			if err := os.Remove(e.joiningPath()); err != nil {
+				return fmt.Errorf("record that the manager has joined: %w", err)
+			}
+			e.problem.set(nil)
+			e.o.Logger.Info("joined the cluster as a manager", "manager", e.o.Identity.ID())
+			e.o.Changed()
+			return nil
+		}
+		failed = append(failed, fmt.Errorf("become a manager of the cluster through %s: %w", addr, err))
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	return rpc.FromRemote(errors.Join(failed...))
+}
+
+// enlisting returns what this manager reports about itself when it joins.
+func (e *Enrollment) enlisting() *warrenv1.EnlistManagerRequest {
+	return &warrenv1.EnlistManagerRequest{
+		Addr: e.o.Listener.Advertised(), Hostname: hostname(), Version: version.Version, Format: dataformat.Manager(), GuardsKey: true,
+	}
+}
+
+func (e *Enrollment) enlistAt(ctx context.Context, addr string) error {
+	node, err := e.o.Node.Get()
+	if err != nil {
+		return err
+	}
+	// All other operations wait for this attempt, so it needs a time limit. The next attempt
+	// continues with the part of the log that was received.
+	ctx, cancel := context.WithTimeout(ctx, enlistTimeout)
+	defer cancel()
+	client, closeClient := dial(addr, e.o.Credentials.ClientConfig())
+	defer closeClient()
+	request := e.enlisting()
+	res, err := client.EnlistManager(ctx, request)
+	if err != nil {
+		return err
+	}
+	if err := node.AwaitApplied(ctx, res.GetIndex()); err != nil {
+		return fmt.Errorf("receive the cluster's state: %w: can the other managers reach this manager at %s?", err, request.GetAddr())
+	}
+	if _, err = client.PromoteManager(ctx, &warrenv1.PromoteManagerRequest{}); err != nil {
+		return err
+	}
+	// The first certificate contains no address. The manager can issue a certificate with its
+	// address now, because it has received the state with the CA.
+	if err := e.o.Certificate.Renew(time.Now()); err != nil {
+		e.o.Logger.Warn("the manager's certificate does not contain the manager's address yet, which programs such as curl need", "error", err)
+	}
+	return nil
+}
+
+// keepJoining completes an interrupted join, or joins the cluster that the configuration names. It
+// retries until it succeeds or ctx ends.
+func (e *Enrollment) keepJoining(ctx context.Context) {
+	for wait := firstJoinWait; ; wait = min(2*wait, lastJoinWait) {
+		err := e.joinConfigured(ctx)
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		e.o.Logger.Warn("the manager could not join its cluster; trying again", "error", err, "wait", wait)
+		e.problem.set(err)
+		timer := time.NewTimer(wait)
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+			timer.Stop()
+			return
+		}
+	}
+}
+
+func (e *Enrollment) joinConfigured(ctx context.Context) error {
+	if e.o.Credentials.Get() != nil || e.o.JoinToken == nil {
+		e.o.Running.Lock()
+		defer e.o.Running.Unlock()
+		return e.enlist(ctx)
+	}
+	if initialized, err := e.o.Node.Initialized(); err != nil || initialized {
+		return err
+	}
+	token, err := e.o.JoinToken()
+	if err != nil || token == "" {
+		return err
+	}
+	return e.Join(ctx, token, e.o.JoinAddrs, requests.Addresses{})
+}
+
+func hostname() string {
+	name, err := os.Hostname()
+	if err != nil {
+		return ""
+	}
+	return name
+}

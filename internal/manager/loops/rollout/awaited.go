@@ -1,0 +1,92 @@
+package rollout
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/cuemby/warren/internal/manager/rules/progress"
+	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/reason"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// maxSucceeded limits Service.succeeded_revisions. It is more than the revisions that are kept.
+const maxSucceeded = 20
+
+// awaiting reports whether the rollout waits for other services.
+func (v *survey) awaiting() bool {
+	return underway(v.service) && len(v.service.GetRollout().GetAwaited()) > 0
+}
+
+// await makes the next change to a rollout that waits for other services, or returns nil.
+func (v *survey) await(failures map[uint64]string) *warrenv1.Service {
+	r := v.service.GetRollout()
+	wait := progress.WaitFor(v.snapshot, v.service, r.GetAwaited())
+	if wait == nil || v.service.GetOrders().GetOverrides().GetDependencies() {
+		return withRollout(v.service, func(r *warrenv1.Rollout) {
+			v.setState(r, running, nil)
+			r.Awaited, r.AdvancedAt = nil, r.Since
+		})
+	}
+	why := &warrenv1.RolloutReason{Dependency: wait.Reason(v.snapshot)}
+	if !wait.Failed && !v.elapsed(r.GetAdvancedAt(), v.policy.ProgressDeadline) {
+		return v.withReason(reasonOf(warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE, why))
+	}
+	if !wait.Failed {
+		why.Deadline = durationpb.New(v.policy.ProgressDeadline)
+	}
+	v.nameTask(why, wait.Task)
+	// Even with the failure action continue, the new revision must not run without its dependency.
+	return v.fail(reasonOf(warrenv1.ReasonCode_REASON_CODE_ROLLOUT_DEPENDENCY_FAILED, why), 0, failures)
+}
+
+// withReason returns the service with another reason for the state of its rollout, or nil if it has
+// this reason already.
+func (v *survey) withReason(why *warrenv1.Reason) *warrenv1.Service {
+	if proto.Equal(why, v.service.GetRollout().GetReason()) {
+		return nil
+	}
+	return withRollout(v.service, func(r *warrenv1.Rollout) { r.Message, r.Reason = reason.Text(why), why })
+}
+
+// recordSuccess marks a revision of a service that runs to its end when all its programs have succeeded,
+// so that it never runs again. It returns nil if there is nothing to mark.
+func (v *survey) recordSuccess() *warrenv1.Service {
+	replicas := int(v.service.GetSpec().GetReplicated().GetReplicas())
+	for _, revision := range slices.Sorted(maps.Keys(v.succeeded)) {
+		if replicas > 0 && v.succeeded[revision] >= replicas && !slot.Succeeded(v.service, revision) {
+			changed := proto.CloneOf(v.service)
+			marked := append(changed.GetSucceededRevisions(), revision)
+			changed.SucceededRevisions = marked[max(0, len(marked)-maxSucceeded):]
+			return changed
+		}
+	}
+	return nil
+}
+
+// countSuccess adds a slot of a service that runs to its end to the survey.
+func (v *survey) countSuccess(s *slot.Slot) {
+	for _, t := range s.Live {
+		if progress.MustFinish(v.snapshot, v.service, t) {
+			v.earlier = t
+		}
+		v.working = v.working || v.earlier != nil || v.isCurrent(t) && progress.AtWork(t)
+	}
+	if len(s.Ended) > 0 && s.Ended[0].GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_COMPLETE {
+		v.succeeded[s.Ended[0].GetRevision()]++
+	}
+}
+
+// earlierRunReason returns the reason why the rollout of a migration waits for its own earlier revision.
+func (v *survey) earlierRunReason() *warrenv1.Reason {
+	why := &warrenv1.RolloutReason{Dependency: &warrenv1.DependencyReason{
+		Service: v.service.GetSpec().GetName(), Condition: warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED,
+	}}
+	v.nameTask(why, v.earlier)
+	why.TaskProblem = fmt.Sprintf("still runs the earlier revision %d", v.earlier.GetRevision())
+	return reasonOf(warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE, why)
+}

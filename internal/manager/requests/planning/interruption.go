@@ -1,0 +1,35 @@
+package planning
+
+import (
+	"time"
+
+	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/manager/rules/progress"
+	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
+	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/specs"
+)
+
+// Interruption returns a warning if an update stops all serving tasks of a service before their
+// replacements start, as for a database. The state s must already contain the update.
+func Interruption(s state.Snapshot, serviceID string, now time.Time) []string {
+	service := s.Service(serviceID)
+	if service == nil || specs.IsJob(service.GetSpec()) || progress.RunsToEnd(s, service) {
+		return nil
+	}
+	p := rolloutpolicy.Of(service)
+	if !p.StopFirst {
+		return nil
+	}
+	wanted, serving := 0, false
+	for t := range s.TasksByService(serviceID) {
+		if lifecycle.Wanted(t) {
+			wanted, serving = wanted+1, serving || slot.Serving(t)
+		}
+	}
+	if !serving || wanted > min(p.Parallelism, p.MaxUnavailable) || !ReplacesTasks(s, serviceID, now) {
+		return nil
+	}
+	return []string{"the service is unavailable during the update, because its old tasks stop before the new ones start"}
+}

@@ -1,0 +1,216 @@
+package progress
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/specs"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+const completed = warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED
+
+// RunsToEnd reports whether the programs of a service that is no job are meant to end, like those of a
+// migration: the restart policy lets them end, and another service waits for this.
+func RunsToEnd(s state.Snapshot, service *warrenv1.Service) bool {
+	return !specs.IsJob(service.GetSpec()) && MayComplete(service) && IsMigration(s, service)
+}
+
+// MustFinish reports whether a task of an earlier revision is a migration at work. A deploy or a rollback
+// must not stop it: half a migration does more harm than a wait. A user can override this.
+func MustFinish(s state.Snapshot, service *warrenv1.Service, t *warrenv1.Task) bool {
+	stopped := service.GetOrders().GetOverrides().GetDependencies() || t.GetRevision() <= service.GetJobOrders().GetStoppedRevision()
+	return t.GetRevision() != service.GetRevision() && AtWork(t) && !stopped &&
+		(specs.IsJob(service.GetSpec()) || MayComplete(service)) && IsMigration(s, service)
+}
+
+// AtWork reports whether the program of a task runs, and has not failed before.
+func AtWork(t *warrenv1.Task) bool {
+	return slot.Running(t) && lifecycle.Wanted(t) && t.GetStatus().GetExit() == nil
+}
+
+// IsMigration reports whether another service waits for a service to complete. Services of other stacks
+// do not count: their users may have no right to change this service.
+func IsMigration(s state.Snapshot, service *warrenv1.Service) bool {
+	waits := func(d *warrenv1.Dependency) bool {
+		return d.GetCondition() == completed && d.GetService() == service.GetSpec().GetName()
+	}
+	for other := range s.ServicesAwaitingCompletion() {
+		stack := other.GetSpec().GetLabels()[specs.StackLabel]
+		if slices.ContainsFunc(other.GetSpec().GetDependsOn(), waits) && (stack == "" || stack == service.GetSpec().GetLabels()[specs.StackLabel]) {
+			return true
+		}
+	}
+	return false
+}
+
+// MayComplete reports whether the tasks of a service may end by themselves: a task that has completed
+// is then not replaced.
+func MayComplete(service *warrenv1.Service) bool {
+	switch service.GetSpec().GetTask().GetRestart().GetCondition() {
+	case warrenv1.RestartCondition_RESTART_CONDITION_ON_FAILURE, warrenv1.RestartCondition_RESTART_CONDITION_NONE:
+		return true
+	}
+	return false
+}
+
+// Awaited returns the services in depends_on for which the new revision of a service waits: those that
+// change at the same time, and all that must complete. Call it for the service as a user has written it.
+//
+// Other dependencies do not count, because an update of a client must be possible while its database is
+// unhealthy. But a migration that has failed in an earlier deploy still holds back the release.
+func Awaited(s state.Snapshot, service *warrenv1.Service) (awaited []*warrenv1.AwaitedService) {
+	written := service.GetMeta().GetUpdatedAt().AsTime()
+	for _, d := range service.GetSpec().GetDependsOn() {
+		other := s.ServiceByName(d.GetService())
+		switch {
+		case other == nil || withdrawn(other):
+		case rolledBackSince(other, written):
+			awaited = append(awaited, &warrenv1.AwaitedService{Service: d.GetService(), Revision: other.GetRollout().GetFrom()})
+		case d.GetCondition() == completed, changing(other), !other.GetMeta().GetCreatedAt().AsTime().Before(written):
+			awaited = append(awaited, &warrenv1.AwaitedService{Service: d.GetService(), Revision: other.GetRevision()})
+		}
+	}
+	return awaited
+}
+
+// rolledBackSince reports whether an update of a service has failed and was rolled back after a time.
+func rolledBackSince(service *warrenv1.Service, at time.Time) bool {
+	return service.GetReverted() && service.GetWrittenBy() == specs.WrittenByWarren &&
+		service.GetRollout().GetStartedAt().AsTime().After(at)
+}
+
+// changing reports whether the current revision of a service is about to replace the earlier ones, or
+// is replacing them now.
+func changing(service *warrenv1.Service) bool {
+	if specs.IsJob(service.GetSpec()) {
+		return !specs.JobEnded(service)
+	}
+	r := service.GetRollout()
+	return cmp.Or(r.GetTo(), 1) != service.GetRevision() || r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_RUNNING ||
+		r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_ABANDONED
+}
+
+// Wait is a condition in depends_on that an awaited service does not meet.
+type Wait struct {
+	Dependency *warrenv1.Dependency
+	// Failed is set if the service will not meet the condition until a user changes something.
+	Failed bool
+	// Task is a task of the service that has a problem, or nil.
+	Task *warrenv1.Task
+}
+
+// Reason returns the wait as the details of a reason.
+func (w *Wait) Reason(s state.Snapshot) *warrenv1.DependencyReason {
+	name, condition := w.Dependency.GetService(), w.Dependency.GetCondition()
+	other := s.ServiceByName(name)
+	updating := condition != completed && !specs.IsJob(other.GetSpec()) && changing(other)
+	return &warrenv1.DependencyReason{Service: name, Condition: condition, Updating: updating}
+}
+
+// WaitFor returns a condition of `service` that the new revision of one of the awaited services does not
+// meet, or nil. A service that has failed takes precedence.
+func WaitFor(s state.Snapshot, service *warrenv1.Service, awaited []*warrenv1.AwaitedService) (first *Wait) {
+	for _, d := range service.GetSpec().GetDependsOn() {
+		i := slices.IndexFunc(awaited, func(a *warrenv1.AwaitedService) bool { return a.GetService() == d.GetService() })
+		other := s.ServiceByName(d.GetService())
+		if i < 0 || other == nil {
+			continue
+		}
+		switch wait := waitFor(s, d, other, awaited[i].GetRevision()); {
+		case wait == nil, wait.Failed && d.GetOptional():
+		case wait.Failed:
+			return wait
+		case first == nil:
+			first = wait
+		}
+	}
+	return first
+}
+
+// waitFor returns nil if the awaited revision of the service `other` meets a condition.
+func waitFor(s state.Snapshot, d *warrenv1.Dependency, other *warrenv1.Service, revision uint64) *Wait {
+	if other.GetReverted() && other.GetRevision() != revision {
+		return &Wait{Dependency: d, Failed: true, Task: lastFailed(s, other, revision)}
+	}
+	if withdrawn(other) {
+		ended := slot.Succeeded(other, other.GetRevision()) || specs.JobEnded(other) && !hasFailed(s, other)
+		if d.GetCondition() != completed || ended {
+			return nil
+		}
+		return &Wait{Dependency: d, Failed: true} // a user has stopped the migration
+	}
+	switch met, task, _ := meets(s, other, d.GetCondition(), true); {
+	case met:
+		return nil
+	case hasFailed(s, other), waitsInVain(s, other, map[string]bool{}):
+		return &Wait{Dependency: d, Failed: true, Task: lastFailed(s, other, other.GetRevision())}
+	default:
+		return &Wait{Dependency: d, Task: task}
+	}
+}
+
+// withdrawn reports whether a service is being removed, or was scaled to 0.
+func withdrawn(service *warrenv1.Service) bool {
+	r := service.GetSpec().GetReplicated()
+	return service.GetRemoving() || r != nil && r.GetReplicas() == 0
+}
+
+// GaveUp reports whether Warren no longer tries to run the service `other` in the revision for which
+// `service` waits.
+func GaveUp(s state.Snapshot, service, other *warrenv1.Service) bool {
+	return FailedFor(s, service, other) || hasFailed(s, other)
+}
+
+// hasFailed reports whether Warren has stopped trying to run the current revision of a service.
+func hasFailed(s state.Snapshot, service *warrenv1.Service) bool {
+	r := service.GetRollout()
+	switch {
+	case changing(service):
+		return false
+	case specs.IsJob(service.GetSpec()):
+		return service.GetJob().GetState() != warrenv1.JobState_JOB_STATE_COMPLETE
+	case r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_PAUSED:
+		return r.GetReason().GetCode() != warrenv1.ReasonCode_REASON_CODE_ROLLOUT_PAUSED
+	}
+	return slices.ContainsFunc(slot.Of(s, service.GetMeta().GetId()), func(of slot.Slot) bool {
+		return len(of.Live) == 0 && of.Done(service, service.GetRevision()) && !succeeded(service, &of)
+	})
+}
+
+// waitsInVain reports whether a new service, or the new run of a job, waits for a migration that has failed,
+// directly or through other services. `seen` contains the names of the services that were examined.
+func waitsInVain(s state.Snapshot, service *warrenv1.Service, seen map[string]bool) bool {
+	name := service.GetSpec().GetName()
+	if !specs.AwaitsDependencies(service) || seen[name] {
+		return false
+	}
+	seen[name] = true
+	return slices.ContainsFunc(service.GetSpec().GetDependsOn(), func(d *warrenv1.Dependency) bool {
+		other := s.ServiceByName(d.GetService())
+		if other == nil || d.GetOptional() {
+			return false
+		}
+		return d.GetCondition() == completed && GaveUp(s, service, other) || waitsInVain(s, other, seen)
+	})
+}
+
+// FailedFor reports whether the update of the service `other` was rolled back after `service` has got its
+// current revision. Only the earlier revision of `other` has succeeded then.
+func FailedFor(s state.Snapshot, service, other *warrenv1.Service) bool {
+	return rolledBackSince(other, s.Revision(service.GetMeta().GetId(), service.GetRevision()).GetMeta().GetCreatedAt().AsTime())
+}
+
+// lastFailed returns the task of a revision that has reported an error last, or nil.
+func lastFailed(s state.Snapshot, service *warrenv1.Service, revision uint64) (last *warrenv1.Task) {
+	for t := range s.TasksByService(service.GetMeta().GetId()) {
+		if t.GetRevision() == revision && t.GetStatus().GetError() != "" && t.GetMeta().GetVersion() >= last.GetMeta().GetVersion() {
+			last = t
+		}
+	}
+	return last
+}
