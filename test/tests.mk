@@ -71,7 +71,7 @@ test-simulation: build bin/gotestsum
 compile-units: host-packages
 	@GOGC=400 $(BACKGROUND) go list -test -export $(UNITS) >/dev/null
 	@GOGC=400 $(BACKGROUND) go -C internal/manager/backup/scheduled/testdata/s3server tool -n s3server >/dev/null
-	@GOGC=400 $(BACKGROUND) go -C internal/agent/logforward/testdata/collector tool -n collector >/dev/null
+	@GOGC=400 $(BACKGROUND) go -C internal/agent/logs/logforward/testdata/collector tool -n collector >/dev/null
 compile-race: setup with-dashboard
 	@GOGC=400 CGO_ENABLED=1 $(BACKGROUND) go list $(RACE) -test -export $(UNITS) >/dev/null
 

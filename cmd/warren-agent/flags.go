@@ -16,7 +16,7 @@ import (
 	"github.com/docker/go-units"
 
 	"github.com/cuemby/warren/internal/agent"
-	"github.com/cuemby/warren/internal/agent/membership"
+	"github.com/cuemby/warren/internal/agent/cluster/membership"
 	"github.com/cuemby/warren/internal/agent/overlay/wireguard"
 	"github.com/cuemby/warren/internal/daemonflags"
 	"github.com/cuemby/warren/internal/metrics"

@@ -5,7 +5,7 @@ package main
 import (
 	"os"
 
-	"github.com/cuemby/warren/internal/agent/initproc"
+	"github.com/cuemby/warren/internal/agent/runtime/initproc"
 )
 
 func main() {

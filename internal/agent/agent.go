@@ -11,31 +11,31 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cuemby/warren/internal/agent/control"
-	"github.com/cuemby/warren/internal/agent/devices"
-	"github.com/cuemby/warren/internal/agent/dockersocket"
-	"github.com/cuemby/warren/internal/agent/exec"
-	"github.com/cuemby/warren/internal/agent/facts"
-	"github.com/cuemby/warren/internal/agent/fdstore"
+	"github.com/cuemby/warren/internal/agent/cluster/control"
+	"github.com/cuemby/warren/internal/agent/cluster/membership"
+	"github.com/cuemby/warren/internal/agent/cluster/session"
+	"github.com/cuemby/warren/internal/agent/cluster/upgrade"
+	"github.com/cuemby/warren/internal/agent/diskspace"
 	"github.com/cuemby/warren/internal/agent/images"
-	"github.com/cuemby/warren/internal/agent/imageshare"
-	"github.com/cuemby/warren/internal/agent/ingress"
-	"github.com/cuemby/warren/internal/agent/logforward"
+	"github.com/cuemby/warren/internal/agent/images/imageshare"
+	"github.com/cuemby/warren/internal/agent/images/uploads"
+	"github.com/cuemby/warren/internal/agent/ingresslink"
 	"github.com/cuemby/warren/internal/agent/logs"
-	"github.com/cuemby/warren/internal/agent/membership"
-	"github.com/cuemby/warren/internal/agent/metrics"
+	"github.com/cuemby/warren/internal/agent/logs/logforward"
 	"github.com/cuemby/warren/internal/agent/overlay"
 	"github.com/cuemby/warren/internal/agent/overlay/names"
-	"github.com/cuemby/warren/internal/agent/prober"
-	"github.com/cuemby/warren/internal/agent/pushes"
 	"github.com/cuemby/warren/internal/agent/runtime"
-	"github.com/cuemby/warren/internal/agent/secrets"
-	"github.com/cuemby/warren/internal/agent/session"
-	"github.com/cuemby/warren/internal/agent/storage"
+	"github.com/cuemby/warren/internal/agent/runtime/devices"
+	"github.com/cuemby/warren/internal/agent/runtime/dockersocket"
 	"github.com/cuemby/warren/internal/agent/store"
-	"github.com/cuemby/warren/internal/agent/supervisor"
-	"github.com/cuemby/warren/internal/agent/upgrade"
-	"github.com/cuemby/warren/internal/agent/usage"
+	"github.com/cuemby/warren/internal/agent/store/fdstore"
+	"github.com/cuemby/warren/internal/agent/tasks/exec"
+	"github.com/cuemby/warren/internal/agent/tasks/prober"
+	"github.com/cuemby/warren/internal/agent/tasks/secrets"
+	"github.com/cuemby/warren/internal/agent/tasks/supervisor"
+	"github.com/cuemby/warren/internal/agent/telemetry/facts"
+	"github.com/cuemby/warren/internal/agent/telemetry/metrics"
+	"github.com/cuemby/warren/internal/agent/telemetry/usage"
 	"github.com/cuemby/warren/internal/agent/volumes"
 	"github.com/cuemby/warren/internal/agent/volumes/transfer"
 	"github.com/cuemby/warren/internal/dataformat"
@@ -75,7 +75,7 @@ type agent struct {
 	prober    *prober.Prober
 	facts     *facts.Machine
 	network   *overlay.Overlay
-	ingress   *ingress.Hub
+	ingress   *ingresslink.Hub
 	web       net.Listener // the socket for warren-ingress, or nil
 	socket    net.Listener
 	logins    session.Logins
@@ -86,7 +86,7 @@ type agent struct {
 	// Started by start.
 	tasks  *supervisor.Supervisor
 	inside inside
-	copies *storage.Copies
+	copies *diskspace.Copies
 }
 
 // Run runs an agent until ctx ends. The tasks' containers continue to run after that. Run calls
@@ -257,12 +257,12 @@ func (a *agent) openIngress(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("open the certificates of routes: %w", err)
 	}
-	a.ingress = ingress.New(ingress.Options{Kept: kept, Logs: a.output, Write: a.shared.Put, Changed: a.facts.Recheck, Logger: a.Logger})
+	a.ingress = ingresslink.New(ingresslink.Options{Kept: kept, Logs: a.output, Write: a.shared.Put, Changed: a.facts.Recheck, Logger: a.Logger})
 	if a.IngressSocket == "" {
 		return nil
 	}
 	a.web, err = unixsocket.ListenFor(ctx, unixsocket.Options{
-		Path: a.IngressSocket, Group: ingress.Group, Daemon: "warren-agent", Flag: "--ingress-socket",
+		Path: a.IngressSocket, Group: ingresslink.Group, Daemon: "warren-agent", Flag: "--ingress-socket",
 	})
 	if err != nil && a.IngressOptional {
 		a.Logger.Warn("this node cannot receive web requests through warren-ingress", "error", err)
@@ -351,14 +351,14 @@ func (a *agent) start(ctx context.Context) (err error) {
 			a.Logger.Warn("changes of the machine's devices are not reported until the next session", "error", err)
 		}
 	})
-	a.copies = storage.NewCopies(a.runtime.Images, a.tasks.Tasks, a.Logger)
+	a.copies = diskspace.NewCopies(a.runtime.Images, a.tasks.Tasks, a.Logger)
 	a.inside = inside{
 		Meter: usage.New(usage.Sources{
 			Tasks: a.tasks.Tasks, Container: a.runtime.Usage, Disk: a.facts.DiskUsage,
 			Requests: func() map[string]usage.Requests { return a.ingress.AnsweredRequests() },
 		}),
 		facts: a.facts,
-		Keeper: storage.New(storage.Options{
+		Keeper: diskspace.New(diskspace.Options{
 			Engine: a.runtime.Images, Tasks: a.tasks.Tasks, Kept: a.copies.Keeps, Retention: a.ImageRetention,
 			DataDir: a.DataDir, OutputDir: a.outputDir(), VolumeDir: a.volumes.Dir(), NamedVolumeDir: a.volumes.NamedDir(), Output: a.output, Logger: a.Logger,
 		}),
@@ -430,7 +430,7 @@ func (a *agent) session(ctx context.Context, mine *pki.Credentials, onChange fun
 		Images:       nodeImages{a.runtime.Images, a.copies},
 		VolumeFiles:  transfer.Transfer{Store: a.volumes, Tasks: a.tasks},
 		Exec:         &exec.Server{Runtime: a.runtime, Tasks: a.tasks.Tasks, Claim: a.tasks.Claim, Dial: a.prober.Dial},
-		Pushes:       &pushes.Server{Images: a.runtime.Images},
+		Pushes:       &uploads.Server{Images: a.runtime.Images},
 		Upgrades:     upgrade.New(ctx, filepath.Join(a.RunDir, "upgrade"), upgrade.ManagerSocket),
 		Logins:       &a.logins,
 		SharedFiles:  &a.shared,
@@ -489,7 +489,7 @@ func Disconnect(ctx context.Context, c Config) (err error) {
 // nodeImages implements session.Images.
 type nodeImages struct {
 	*images.Store
-	*storage.Copies
+	*diskspace.Copies
 }
 
 // closing calls `shut`. If `shut` fails and *err is nil, closing stores the error in *err. Use

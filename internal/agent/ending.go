@@ -9,8 +9,8 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/logs"
 	"github.com/cuemby/warren/internal/agent/runtime"
-	"github.com/cuemby/warren/internal/agent/secrets"
 	"github.com/cuemby/warren/internal/agent/store"
+	"github.com/cuemby/warren/internal/agent/tasks/secrets"
 	"github.com/cuemby/warren/internal/agent/volumes"
 )
 

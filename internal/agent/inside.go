@@ -5,9 +5,9 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/cuemby/warren/internal/agent/facts"
-	"github.com/cuemby/warren/internal/agent/storage"
-	"github.com/cuemby/warren/internal/agent/usage"
+	"github.com/cuemby/warren/internal/agent/diskspace"
+	"github.com/cuemby/warren/internal/agent/telemetry/facts"
+	"github.com/cuemby/warren/internal/agent/telemetry/usage"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -15,7 +15,7 @@ import (
 // node.
 type inside struct {
 	*usage.Meter
-	*storage.Keeper
+	*diskspace.Keeper
 	facts *facts.Machine
 }
 

@@ -12,9 +12,9 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/agent/control"
-	"github.com/cuemby/warren/internal/agent/membership"
-	"github.com/cuemby/warren/internal/agent/session"
+	"github.com/cuemby/warren/internal/agent/cluster/control"
+	"github.com/cuemby/warren/internal/agent/cluster/membership"
+	"github.com/cuemby/warren/internal/agent/cluster/session"
 	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/version"

@@ -11,8 +11,8 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/agent/membership"
-	"github.com/cuemby/warren/internal/agent/session"
+	"github.com/cuemby/warren/internal/agent/cluster/membership"
+	"github.com/cuemby/warren/internal/agent/cluster/session"
 	"github.com/cuemby/warren/internal/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -5,5 +5,5 @@
 // Check.
 //
 // warrenctl, the managers and the agents use the package. The agents send the output
-// (internal/agent/logforward).
+// (internal/agent/logs/logforward).
 package logdriver

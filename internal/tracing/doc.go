@@ -5,6 +5,6 @@
 // operation began.
 //
 // This package does not decide what is traced: see internal/manager/telemetry/traces and
-// internal/agent/traces. Package traceparent identifies the trace that something belongs to. If no
+// internal/agent/telemetry/traces. Package traceparent identifies the trace that something belongs to. If no
 // receiver is configured, nothing in this package runs. Start with Start.
 package tracing

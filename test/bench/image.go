@@ -27,7 +27,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cuemby/warren/internal/agent/images"
-	"github.com/cuemby/warren/internal/agent/imageshare"
+	"github.com/cuemby/warren/internal/agent/images/imageshare"
 	"github.com/cuemby/warren/internal/manager/dispatch/imagesources"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/agent/session"
+	"github.com/cuemby/warren/internal/agent/cluster/session"
 	"github.com/cuemby/warren/internal/jointoken"
 	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/rpc"

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/agent/images/pull"
-	"github.com/cuemby/warren/internal/agent/secrets"
+	"github.com/cuemby/warren/internal/agent/tasks/secrets"
 	"github.com/cuemby/warren/internal/agent/volumes/archive"
 	"github.com/cuemby/warren/internal/filecopy"
 	"github.com/cuemby/warren/internal/logfilter"

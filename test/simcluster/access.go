@@ -3,8 +3,8 @@ package simcluster
 import (
 	"os"
 
-	"github.com/cuemby/warren/internal/agent/exec"
-	"github.com/cuemby/warren/internal/agent/supervisor"
+	"github.com/cuemby/warren/internal/agent/tasks/exec"
+	"github.com/cuemby/warren/internal/agent/tasks/supervisor"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/agent/logs"
-	"github.com/cuemby/warren/internal/agent/prober"
-	"github.com/cuemby/warren/internal/agent/supervisor"
+	"github.com/cuemby/warren/internal/agent/tasks/prober"
+	"github.com/cuemby/warren/internal/agent/tasks/supervisor"
 	"github.com/cuemby/warren/internal/agent/volumes"
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/reason"

@@ -9,7 +9,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/opencontainers/go-digest"
 
-	"github.com/cuemby/warren/internal/agent/pushes"
+	"github.com/cuemby/warren/internal/agent/images/uploads"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -22,7 +22,7 @@ type images struct {
 
 func newImages() *images { return &images{blobs: map[string][]byte{}, uploads: map[string][]byte{}} }
 
-func sendBlob(s pushes.Stream, m *warrenv1.BlobData) error {
+func sendBlob(s uploads.Stream, m *warrenv1.BlobData) error {
 	return s.Send(&warrenv1.RelayRequest{Data: &warrenv1.RelayRequest_Blob{Blob: m}})
 }
 
@@ -41,13 +41,13 @@ func (i *images) find(digests []string) (found []*warrenv1.ImageBlob, missing []
 }
 
 // Check implements session.Pushes.
-func (i *images) Check(_ context.Context, p *warrenv1.CheckBlobsPurpose, s pushes.Stream) error {
+func (i *images) Check(_ context.Context, p *warrenv1.CheckBlobsPurpose, s uploads.Stream) error {
 	found, _ := i.find(p.GetDigests())
 	return s.Send(&warrenv1.RelayRequest{Data: &warrenv1.RelayRequest_Blobs{Blobs: &warrenv1.BlobList{Blobs: found}}})
 }
 
 // Read implements session.Pushes.
-func (i *images) Read(_ context.Context, p *warrenv1.ReadBlobPurpose, s pushes.Stream) error {
+func (i *images) Read(_ context.Context, p *warrenv1.ReadBlobPurpose, s uploads.Stream) error {
 	i.mu.Lock()
 	blob, ok := i.blobs[p.GetDigest()]
 	i.mu.Unlock()
@@ -61,7 +61,7 @@ func (i *images) Read(_ context.Context, p *warrenv1.ReadBlobPurpose, s pushes.S
 }
 
 // Write implements session.Pushes.
-func (i *images) Write(ctx context.Context, p *warrenv1.WriteBlobPurpose, s pushes.Stream) error {
+func (i *images) Write(ctx context.Context, p *warrenv1.WriteBlobPurpose, s uploads.Stream) error {
 	i.mu.Lock()
 	data := i.uploads[p.GetUpload()]
 	if p.GetCancel() {
@@ -97,7 +97,7 @@ func (i *images) Write(ctx context.Context, p *warrenv1.WriteBlobPurpose, s push
 }
 
 // Store implements session.Pushes.
-func (i *images) Store(_ context.Context, p *warrenv1.StoreManifestPurpose, s pushes.Stream) error {
+func (i *images) Store(_ context.Context, p *warrenv1.StoreManifestPurpose, s uploads.Stream) error {
 	var manifest struct {
 		Config    *v1.Descriptor
 		Layers    []v1.Descriptor

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/agent/session"
+	"github.com/cuemby/warren/internal/agent/cluster/session"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/agent/session"
-	"github.com/cuemby/warren/internal/agent/supervisor"
+	"github.com/cuemby/warren/internal/agent/cluster/session"
+	"github.com/cuemby/warren/internal/agent/tasks/supervisor"
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/cuemby/warren/internal/agent/exec"
+	"github.com/cuemby/warren/internal/agent/tasks/exec"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -27,8 +27,8 @@ import (
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/agent/images/imageshare"
 	"github.com/cuemby/warren/internal/agent/images/pull"
-	"github.com/cuemby/warren/internal/agent/imageshare"
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

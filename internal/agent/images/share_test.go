@@ -22,7 +22,7 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
-	"github.com/cuemby/warren/internal/agent/imageshare"
+	"github.com/cuemby/warren/internal/agent/images/imageshare"
 	"github.com/cuemby/warren/internal/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/test/containerdlab"

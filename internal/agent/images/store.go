@@ -11,8 +11,8 @@ import (
 
 	"github.com/containerd/containerd/v2/core/images"
 
+	"github.com/cuemby/warren/internal/agent/images/imageshare"
 	"github.com/cuemby/warren/internal/agent/images/pull"
-	"github.com/cuemby/warren/internal/agent/imageshare"
 	"github.com/cuemby/warren/internal/registries"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/cuemby/warren/internal/agent/images"
-	"github.com/cuemby/warren/internal/agent/initproc"
+	"github.com/cuemby/warren/internal/agent/runtime/initproc"
 	"github.com/cuemby/warren/internal/agent/runtime/ocispec"
 	"github.com/cuemby/warren/internal/agent/workload"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

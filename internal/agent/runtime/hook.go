@@ -12,8 +12,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/containerd/errdefs/pkg/errgrpc"
 
-	"github.com/cuemby/warren/internal/agent/initproc"
 	"github.com/cuemby/warren/internal/agent/logs"
+	"github.com/cuemby/warren/internal/agent/runtime/initproc"
 	"github.com/cuemby/warren/internal/agent/runtime/ocispec"
 	"github.com/cuemby/warren/internal/agent/workload"
 	rules "github.com/cuemby/warren/internal/specs"

@@ -13,8 +13,8 @@ import (
 	"github.com/containerd/containerd/v2/core/containers"
 	"golang.org/x/sys/unix"
 
-	"github.com/cuemby/warren/internal/agent/fdstore"
 	"github.com/cuemby/warren/internal/agent/logs"
+	"github.com/cuemby/warren/internal/agent/store/fdstore"
 )
 
 // If the environment variable inheritVariable is set, the test binary runs no tests. It only prints

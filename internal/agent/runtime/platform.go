@@ -19,7 +19,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/cuemby/warren/internal/agent/images"
-	"github.com/cuemby/warren/internal/agent/initproc"
+	"github.com/cuemby/warren/internal/agent/runtime/initproc"
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

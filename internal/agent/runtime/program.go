@@ -21,8 +21,8 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
-	"github.com/cuemby/warren/internal/agent/initproc"
 	"github.com/cuemby/warren/internal/agent/logs"
+	"github.com/cuemby/warren/internal/agent/runtime/initproc"
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/reason"
 )

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cuemby/warren/internal/agent/devices"
+	"github.com/cuemby/warren/internal/agent/runtime/devices"
 	"github.com/cuemby/warren/internal/agent/workload"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/test/containerdlab"

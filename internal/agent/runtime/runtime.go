@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/cuemby/warren/internal/agent/devices"
 	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/logs"
+	"github.com/cuemby/warren/internal/agent/runtime/devices"
 	"github.com/cuemby/warren/internal/agent/runtime/ocispec"
 	"github.com/cuemby/warren/internal/agent/volumes"
 	"github.com/cuemby/warren/internal/logdriver"

@@ -13,7 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/cuemby/warren/internal/agent/imageshare"
+	"github.com/cuemby/warren/internal/agent/images/imageshare"
 	"github.com/cuemby/warren/internal/inputlimit"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/containerd/containerd/v2/core/remotes"
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 
-	"github.com/cuemby/warren/internal/agent/imageshare"
+	"github.com/cuemby/warren/internal/agent/images/imageshare"
 	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/registries"
 )

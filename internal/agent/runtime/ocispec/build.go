@@ -8,7 +8,7 @@ import (
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
-	"github.com/cuemby/warren/internal/agent/initproc"
+	"github.com/cuemby/warren/internal/agent/runtime/initproc"
 	"github.com/cuemby/warren/internal/agent/workload"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -11,7 +11,7 @@ import (
 
 	"github.com/opencontainers/runtime-spec/specs-go"
 
-	"github.com/cuemby/warren/internal/agent/initproc"
+	"github.com/cuemby/warren/internal/agent/runtime/initproc"
 	rules "github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

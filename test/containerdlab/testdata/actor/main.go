@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cuemby/warren/internal/agent/initproc"
+	"github.com/cuemby/warren/internal/agent/runtime/initproc"
 )
 
 func main() {
