@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/cuemby/warren/internal/ctl/completion"
-	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
+	"github.com/cuemby/warren/internal/ctl/command/completion"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/packaging/document"
 )

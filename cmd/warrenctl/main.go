@@ -33,12 +33,12 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/alecthomas/kong"
 
+	"github.com/cuemby/warren/internal/ctl/attach/terminal"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/command"
-	"github.com/cuemby/warren/internal/ctl/failure"
-	"github.com/cuemby/warren/internal/ctl/numbers"
+	"github.com/cuemby/warren/internal/ctl/input/numberflags"
+	"github.com/cuemby/warren/internal/ctl/input/specflags"
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/ctl/specflags"
-	"github.com/cuemby/warren/internal/ctl/terminal"
 	"github.com/cuemby/warren/internal/texts"
 )
 
@@ -163,7 +163,7 @@ func newParser(ctx context.Context, into *cli, streams *output.Streams, exit fun
 		kong.Exit(exit),
 		kong.Vars{"detach_keys": terminal.DefaultKeys, "debug_image": command.DebugImage},
 		kong.BindTo(ctx, (*context.Context)(nil)),
-		numbers.Flags(),
+		numberflags.Flags(),
 	}, called.only()...)...)
 }
 

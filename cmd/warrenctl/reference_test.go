@@ -7,8 +7,8 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/cuemby/warren/internal/ctl/command/reference"
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/ctl/reference"
 )
 
 // referencePage is the page that describes every command.

@@ -1,5 +1,5 @@
 // Package composefile writes Compose files. Export converts the specs of a stack, so that the dashboard
-// can show settings and their changes in the format that users write. internal/ctl/compose reads
+// can show settings and their changes in the format that users write. internal/ctl/input/compose reads
 // Compose files.
 //
 // Start with Export in export.go. keys.go lists which field becomes which key. A field without a key

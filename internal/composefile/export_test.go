@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/cuemby/warren/internal/composefile"
-	"github.com/cuemby/warren/internal/ctl/compose"
+	"github.com/cuemby/warren/internal/ctl/input/compose"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/cuemby/warren/internal/ctl/compose"
+	"github.com/cuemby/warren/internal/ctl/input/compose"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/test/simcluster"
 )

@@ -14,7 +14,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/ctl/contexts"
+	"github.com/cuemby/warren/internal/ctl/client/contexts"
 	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

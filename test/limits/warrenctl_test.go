@@ -11,11 +11,11 @@ import (
 	"testing"
 
 	"github.com/cuemby/warren/internal/backupfile"
-	"github.com/cuemby/warren/internal/ctl/compose"
-	"github.com/cuemby/warren/internal/ctl/contexts"
-	"github.com/cuemby/warren/internal/ctl/localimage"
+	"github.com/cuemby/warren/internal/ctl/client/contexts"
+	"github.com/cuemby/warren/internal/ctl/images/localimage"
+	"github.com/cuemby/warren/internal/ctl/input/compose"
+	"github.com/cuemby/warren/internal/ctl/input/specflags"
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/ctl/specflags"
 	"github.com/cuemby/warren/internal/manager/state"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 )

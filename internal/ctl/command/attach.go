@@ -6,7 +6,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/ctl/terminal"
+	"github.com/cuemby/warren/internal/ctl/attach/terminal"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -11,7 +11,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/cuemby/warren/internal/cron"
-	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/outbound"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

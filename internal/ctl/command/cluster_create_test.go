@@ -6,7 +6,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/cuemby/warren/internal/ctl/numbers"
+	"github.com/cuemby/warren/internal/ctl/input/numberflags"
 )
 
 // A new flag of a type that cannot be passed on to `cluster init` fails here.
@@ -31,7 +31,7 @@ func TestClusterCreatePassesAllFlagsToInit(t *testing.T) {
 		}
 	}
 	var got ClusterInit
-	if _, err := kong.Must(&got, numbers.Flags()).Parse(given.arguments()); err != nil || !reflect.DeepEqual(got.newCluster, given) {
+	if _, err := kong.Must(&got, numberflags.Flags()).Parse(given.arguments()); err != nil || !reflect.DeepEqual(got.newCluster, given) {
 		t.Errorf("%q became %q, %v", given.arguments(), got.arguments(), err)
 	}
 }

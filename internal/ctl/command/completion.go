@@ -7,8 +7,8 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/cuemby/warren/internal/ctl/completion"
-	"github.com/cuemby/warren/internal/ctl/contexts"
+	"github.com/cuemby/warren/internal/ctl/client/contexts"
+	"github.com/cuemby/warren/internal/ctl/command/completion"
 )
 
 // Completion is the command `completion`.

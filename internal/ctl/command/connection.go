@@ -11,7 +11,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/cuemby/warren/internal/ctl/client"
-	"github.com/cuemby/warren/internal/ctl/contexts"
+	"github.com/cuemby/warren/internal/ctl/client/contexts"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/traceparent"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

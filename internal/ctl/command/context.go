@@ -7,10 +7,10 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/cuemby/warren/internal/ctl/contexts"
-	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/client/contexts"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/ctl/view"
+	"github.com/cuemby/warren/internal/ctl/output/view"
 )
 
 // Context contains the commands that select the cluster and the user's identity.

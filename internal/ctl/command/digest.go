@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cuemby/warren/internal/ctl/view"
+	"github.com/cuemby/warren/internal/ctl/output/view"
 	"github.com/cuemby/warren/internal/registryclient"
 	"github.com/cuemby/warren/internal/texts"
 )

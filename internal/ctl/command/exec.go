@@ -6,10 +6,10 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/attach/terminal"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
+	"github.com/cuemby/warren/internal/ctl/input/specflags"
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/ctl/specflags"
-	"github.com/cuemby/warren/internal/ctl/terminal"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

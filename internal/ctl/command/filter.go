@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
 )
 
 // filters maps each filter key of a list to a function that reports whether an item matches a

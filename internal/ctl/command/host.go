@@ -8,7 +8,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/cuemby/warren/internal/ctl/specflags"
+	"github.com/cuemby/warren/internal/ctl/input/specflags"
 )
 
 // hostFlag is the value of --host. The flag names managers: HOST:PORT. In `service create` and

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/ctl/view"
+	"github.com/cuemby/warren/internal/ctl/output/view"
 	"github.com/cuemby/warren/internal/registryclient"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/ctl/view"
+	"github.com/cuemby/warren/internal/ctl/output/view"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/ctl/contexts"
-	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/client/contexts"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/ctl/view"
+	"github.com/cuemby/warren/internal/ctl/output/view"
 	"github.com/cuemby/warren/internal/imagetoken"
 	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

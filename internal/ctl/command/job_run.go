@@ -8,9 +8,9 @@ import (
 	"github.com/alecthomas/kong"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/ctl/logtail"
-	"github.com/cuemby/warren/internal/ctl/progress"
-	"github.com/cuemby/warren/internal/ctl/specflags"
+	"github.com/cuemby/warren/internal/ctl/input/specflags"
+	"github.com/cuemby/warren/internal/ctl/output/logtail"
+	"github.com/cuemby/warren/internal/ctl/output/progress"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/ctl/failure"
-	"github.com/cuemby/warren/internal/ctl/portforward"
+	"github.com/cuemby/warren/internal/ctl/attach/portforward"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -10,9 +10,9 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/alecthomas/kong"
 
-	"github.com/cuemby/warren/internal/ctl/failure"
-	"github.com/cuemby/warren/internal/ctl/progress"
-	"github.com/cuemby/warren/internal/ctl/specflags"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
+	"github.com/cuemby/warren/internal/ctl/input/specflags"
+	"github.com/cuemby/warren/internal/ctl/output/progress"
 	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/cuemby/warren/internal/ctl/client"
-	"github.com/cuemby/warren/internal/ctl/compose"
+	"github.com/cuemby/warren/internal/ctl/input/compose"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )

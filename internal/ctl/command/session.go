@@ -9,10 +9,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/ctl/client"
-	"github.com/cuemby/warren/internal/ctl/contexts"
+	"github.com/cuemby/warren/internal/ctl/client/contexts"
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/ctl/progress"
-	"github.com/cuemby/warren/internal/ctl/view"
+	"github.com/cuemby/warren/internal/ctl/output/progress"
+	"github.com/cuemby/warren/internal/ctl/output/view"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -10,11 +10,11 @@ import (
 	"connectrpc.com/connect/v2"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/cuemby/warren/internal/ctl/compose"
-	"github.com/cuemby/warren/internal/ctl/failure"
-	"github.com/cuemby/warren/internal/ctl/logtail"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
+	"github.com/cuemby/warren/internal/ctl/input/compose"
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/ctl/view"
+	"github.com/cuemby/warren/internal/ctl/output/logtail"
+	"github.com/cuemby/warren/internal/ctl/output/view"
 	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

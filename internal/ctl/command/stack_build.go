@@ -13,9 +13,9 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/ctl/compose"
-	"github.com/cuemby/warren/internal/ctl/failure"
-	"github.com/cuemby/warren/internal/ctl/imagebuild"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
+	"github.com/cuemby/warren/internal/ctl/images/imagebuild"
+	"github.com/cuemby/warren/internal/ctl/input/compose"
 	"github.com/cuemby/warren/internal/registryclient"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/cuemby/warren/internal/ctl/compose"
+	"github.com/cuemby/warren/internal/ctl/input/compose"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

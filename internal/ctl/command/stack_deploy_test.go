@@ -14,7 +14,7 @@ import (
 	"connectrpc.com/connect/v2/connectproto"
 
 	"github.com/cuemby/warren/internal/ctl/client"
-	"github.com/cuemby/warren/internal/ctl/compose"
+	"github.com/cuemby/warren/internal/ctl/input/compose"
 	"github.com/cuemby/warren/internal/ctl/output"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"

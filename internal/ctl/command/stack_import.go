@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cuemby/warren/internal/ctl/failure"
-	"github.com/cuemby/warren/internal/ctl/swarm"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
+	"github.com/cuemby/warren/internal/ctl/input/swarm"
 )
 
 // StackImport is the command `stack import`.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/ctl/view"
+	"github.com/cuemby/warren/internal/ctl/output/view"
 	"github.com/cuemby/warren/internal/lifecycle"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/unlockkey"

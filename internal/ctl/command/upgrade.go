@@ -4,9 +4,9 @@ import (
 	"context"
 	"strings"
 
-	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/machines"
-	"github.com/cuemby/warren/internal/ctl/upgrade"
+	"github.com/cuemby/warren/internal/ctl/machines/upgrade"
 )
 
 // ClusterUpgrade is the command `cluster upgrade`.

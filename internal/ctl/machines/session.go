@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cuemby/warren/internal/ctl/client"
-	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/ctl/progress"
+	"github.com/cuemby/warren/internal/ctl/output/progress"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

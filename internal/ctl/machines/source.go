@@ -9,7 +9,7 @@ import (
 	"path"
 	"strings"
 
-	"github.com/cuemby/warren/internal/ctl/failure"
+	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/outbound"
 	"github.com/cuemby/warren/internal/texts"
 )

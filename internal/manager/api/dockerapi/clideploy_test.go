@@ -24,8 +24,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/ctl/compose"
-	"github.com/cuemby/warren/internal/ctl/localimage"
+	"github.com/cuemby/warren/internal/ctl/images/localimage"
+	"github.com/cuemby/warren/internal/ctl/input/compose"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/test/image"
 	"github.com/cuemby/warren/test/simcluster"
