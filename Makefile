@@ -48,14 +48,14 @@ images: setup ## Build the images with real servers that the end-to-end scripts 
 	@$(SUDO) ./test/image/apps.sh
 	@$(SUDO) ./test/image/etcd.sh
 
-build: $(if $(shell command -v npm),internal/dashboard/dist/index.html) ## Build bin/warren-manager, bin/warren-agent, bin/warren-ingress and bin/warrenctl
+build: $(if $(shell command -v npm),internal/webui/dist/index.html) ## Build bin/warren-manager, bin/warren-agent, bin/warren-ingress and bin/warrenctl
 	@$(call timed,Go modules,go list -deps $(PROGRAMS:%=./cmd/%) >/dev/null)
 	@$(call timed,compilation,$(call compile-programs,$(HOST),bin/))
 	@cd bin && stat --printf '%n %s\n' $(PROGRAMS) | awk '{ printf "bin/%-16s %5.1f MB\n", $$1, $$2 / 1048576 }'
 
 # The page of the dashboard. Without npm, the programs contain a placeholder.
-PAGE := internal/dashboard/page
-internal/dashboard/dist/index.html: $(shell find $(PAGE)/src) $(PAGE)/build.js $(PAGE)/node_modules
+PAGE := internal/webui/page
+internal/webui/dist/index.html: $(shell find $(PAGE)/src) $(PAGE)/build.js $(PAGE)/node_modules
 	@$(call timed,dashboard,cd $(PAGE) && node build.js)
 $(PAGE)/node_modules: $(PAGE)/package-lock.json
 	@cd $(PAGE) && npm ci --no-audit --no-fund --loglevel=error

@@ -1,9 +1,9 @@
 version: v2
-# The dashboard's client. `npm ci` in internal/dashboard/page installs the plugin.
+# The dashboard's client. `npm ci` in internal/webui/page installs the plugin.
 clean: true
 plugins:
-  - local: internal/dashboard/page/node_modules/.bin/protoc-gen-es
-    out: internal/dashboard/page/src/gen
+  - local: internal/webui/page/node_modules/.bin/protoc-gen-es
+    out: internal/webui/page/src/gen
     opt: [target=ts, import_extension=ts]
     include_imports: true
 inputs:

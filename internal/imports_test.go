@@ -26,12 +26,12 @@ var programs = []string{"internal/manager", "internal/agent", "internal/ctl", "i
 // module, and the value lists these packages. This keeps code that is difficult to get right in one
 // place.
 var guarded = map[string][]string{
-	"github.com/containerd/containerd": {"internal/agent/runtime", "internal/agent/images", "internal/registries", "test/"},
+	"github.com/containerd/containerd": {"internal/agent/runtime", "internal/agent/images", "internal/registry/registryhosts", "test/"},
 	"github.com/hashicorp/raft":        {"internal/manager/state/consensus", "internal/manager/state", "internal/manager/state/rafttransport", "test/bench"},
 	"github.com/cilium/statedb":        {"internal/manager/state"},
-	"github.com/alecthomas/kong":       {"cmd/warrenctl", "internal/ctl", "packaging/document", "internal/daemonflags"},
-	"github.com/prometheus/":           {"internal/metrics", "internal/manager/telemetry/metrics", "internal/agent/telemetry/metrics", "internal/ingress/metrics"},
-	"go.opentelemetry.io/":             {"internal/tracing", "internal/manager/telemetry/traces", "internal/agent/telemetry/traces", "internal/agent/logs/logforward", "test/"},
+	"github.com/alecthomas/kong":       {"cmd/warrenctl", "internal/ctl", "packaging/document", "internal/daemon/daemonflags"},
+	"github.com/prometheus/":           {"internal/daemon/metrics", "internal/manager/telemetry/metrics", "internal/agent/telemetry/metrics", "internal/ingress/metrics"},
+	"go.opentelemetry.io/":             {"internal/daemon/tracing", "internal/manager/telemetry/traces", "internal/agent/telemetry/traces", "internal/agent/logs/logforward", "test/"},
 	"golang.zx2c4.com/wireguard":       {"internal/agent/overlay/wireguard", "internal/agent/overlay", "test/"},
 	"github.com/google/nftables":       {"internal/agent/overlay/rules/nft", "internal/agent/overlay/rules/iptables", "test/"},
 	"github.com/coreos/go-iptables":    {"internal/agent/overlay/rules/iptables"},

@@ -19,7 +19,7 @@ export TZ=UTC LC_ALL=C
 umask 022
 
 # The page names its script by a digest, so this also finds programs with an older dashboard.
-script=$(grep -os 'main-[A-Z0-9]*\.js' internal/dashboard/dist/index.html || true)
+script=$(grep -os 'main-[A-Z0-9]*\.js' internal/webui/dist/index.html || true)
 for program in warrenctl warren-manager; do
 	if [ -z "$script" ] || ! grep -qF "dist/assets/$script" "$BIN/$program"; then
 		echo "build.sh: $BIN/$program does not contain the dashboard: run \"make packages\", which builds it" >&2

@@ -21,8 +21,8 @@ while read -r folder module version; do
 	done
 done <<<"$modules"
 if [[ $(basename "$program" .exe) == @(warrenctl|warren-manager) ]]; then
-	modules=internal/dashboard/page/node_modules
-	npm ls --prefix internal/dashboard/page --omit=dev --all --parseable | sed -n "s|.*/$modules/||p" | LC_ALL=C sort | while read -r module; do
+	modules=internal/webui/page/node_modules
+	npm ls --prefix internal/webui/page --omit=dev --all --parseable | sed -n "s|.*/$modules/||p" | LC_ALL=C sort | while read -r module; do
 		node -p "p = require('./$modules/$module/package.json'); '\n==== ' + p.name + ' ' + p.version + ' (' + p.license + ')\n'"
 		cat /dev/null "$modules/$module"/@(license|licence)*
 	done

@@ -75,7 +75,7 @@ tools-image: setup
 
 # To upgrade to: a release of the same source with a later version, which knows one more format of the
 # daemons' data and has one more line in their configuration files. build/apt-next has both versions.
-FORMATS := github.com/cuemby/warren/internal/dataformat
+FORMATS := github.com/cuemby/warren/internal/daemon/dataformat
 NEXT    := v999.0.0
 build/next.done: build/apt.done
 	@rm -rf build/documents-next && cp -r build/documents build/documents-next

@@ -76,7 +76,7 @@ cp "$files"/*.rpm "$repository/rpm"
 createrepo_c --quiet --no-database "$repository"
 sign --armor "$repository/repodata/repomd.xml"
 
-go run ./packaging/sbom "$VERSION" internal/dashboard/page/package-lock.json "$work"/bin/*/* >"$files/warren_${VERSION#v}.cdx.json"
+go run ./packaging/sbom "$VERSION" internal/webui/page/package-lock.json "$work"/bin/*/* >"$files/warren_${VERSION#v}.cdx.json"
 (
 	cd "$files"
 	# GitHub would rename such files, and then they would not match the checksums.

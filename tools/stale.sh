@@ -10,7 +10,7 @@ bin/buf generate --template buf.gen.reference.yaml -o "$fresh"
 bin/buf generate --template buf.gen.page.yaml -o "$fresh"
 
 generated() {
-	(cd "$1" && echo docs/reference/api.md && find proto/warren internal/dashboard/page/src/gen -name '*.pb.go' -o -name '*.connect.go' -o -name '*_pb.ts' | sort)
+	(cd "$1" && echo docs/reference/api.md && find proto/warren internal/webui/page/src/gen -name '*.pb.go' -o -name '*.connect.go' -o -name '*_pb.ts' | sort)
 }
 stale=$(diff <(generated .) <(generated "$fresh") | sed -n 's/^[<>] //p')
 for file in $(generated "$fresh"); do

@@ -18,11 +18,11 @@ import (
 	"github.com/cuemby/warren/internal/agent"
 	"github.com/cuemby/warren/internal/agent/cluster/membership"
 	"github.com/cuemby/warren/internal/agent/overlay/wireguard"
-	"github.com/cuemby/warren/internal/daemonflags"
-	"github.com/cuemby/warren/internal/metrics"
-	"github.com/cuemby/warren/internal/registries"
+	"github.com/cuemby/warren/internal/daemon/daemonflags"
+	"github.com/cuemby/warren/internal/daemon/metrics"
+	"github.com/cuemby/warren/internal/daemon/tracing"
+	"github.com/cuemby/warren/internal/registry/registryhosts"
 	"github.com/cuemby/warren/internal/times"
-	"github.com/cuemby/warren/internal/tracing"
 )
 
 // flags defines every setting of the agent. Users can give each setting as a flag, as an
@@ -120,7 +120,7 @@ func (f *flags) Check() error {
 	if (f.JoinToken != "" || f.JoinTokenFile != "") && len(f.Manager) == 0 {
 		return errors.New("there is a join token but no manager to join: set --manager HOST:PORT, or WARREN_AGENT_MANAGER, or manager in " + string(f.Config))
 	}
-	if _, err := registries.ParseInsecure(f.InsecureRegistry); err != nil {
+	if _, err := registryhosts.ParseInsecure(f.InsecureRegistry); err != nil {
 		return fmt.Errorf("--insecure-registry: %w", err)
 	}
 	if f.Hostname != "" && !hostname.MatchString(f.Hostname) {
@@ -208,11 +208,11 @@ func (f *flags) agent(logger *slog.Logger) agent.Config {
 }
 
 // registries returns the settings for access to image registries.
-func (f *flags) registries() registries.Access {
-	insecure, _ := registries.ParseInsecure(f.InsecureRegistry) // Validate has checked it
-	access := registries.Access{Dirs: f.RegistryHostsDir, DockerConfig: f.DockerConfig, Insecure: insecure}
+func (f *flags) registries() registryhosts.Access {
+	insecure, _ := registryhosts.ParseInsecure(f.InsecureRegistry) // Validate has checked it
+	access := registryhosts.Access{Dirs: f.RegistryHostsDir, DockerConfig: f.DockerConfig, Insecure: insecure}
 	if len(access.Dirs) == 0 {
-		access.Dirs = registries.DefaultDirs
+		access.Dirs = registryhosts.DefaultDirs
 	}
 	return access
 }

@@ -21,7 +21,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent"
 	"github.com/cuemby/warren/internal/agent/volumes"
-	"github.com/cuemby/warren/internal/daemonflags"
+	"github.com/cuemby/warren/internal/daemon/daemonflags"
 	"github.com/cuemby/warren/internal/version"
 	"github.com/cuemby/warren/internal/watchdog"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"

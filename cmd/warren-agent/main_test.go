@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cuemby/warren/internal/daemonflags/daemonflagstest"
+	"github.com/cuemby/warren/internal/daemon/daemonflags/daemonflagstest"
 	"github.com/cuemby/warren/internal/jointoken"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -15,7 +15,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/cuemby/warren/internal/agent/overlay/wireguard"
-	"github.com/cuemby/warren/internal/daemonflags"
+	"github.com/cuemby/warren/internal/daemon/daemonflags"
 )
 
 // wireguardCommand is the argument that makes this program run the WireGuard device.

@@ -11,9 +11,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/cuemby/warren/internal/daemonflags"
+	"github.com/cuemby/warren/internal/daemon/daemonflags"
+	"github.com/cuemby/warren/internal/daemon/metrics"
 	"github.com/cuemby/warren/internal/ingress"
-	"github.com/cuemby/warren/internal/metrics"
 	"github.com/cuemby/warren/internal/times"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 	_ "golang.org/x/crypto/x509roots/fallback" // to verify ACME servers on machines without root certificates
 
-	"github.com/cuemby/warren/internal/daemonflags"
+	"github.com/cuemby/warren/internal/daemon/daemonflags"
 	"github.com/cuemby/warren/internal/gcpacer"
 	"github.com/cuemby/warren/internal/ingress"
 	"github.com/cuemby/warren/internal/version"

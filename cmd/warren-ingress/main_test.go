@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cuemby/warren/internal/daemonflags/daemonflagstest"
+	"github.com/cuemby/warren/internal/daemon/daemonflags/daemonflagstest"
 )
 
 func file(t *testing.T, text string) string {

@@ -4,7 +4,7 @@ import (
 	"flag"
 	"testing"
 
-	"github.com/cuemby/warren/internal/daemonflags/daemonflagstest"
+	"github.com/cuemby/warren/internal/daemon/daemonflags/daemonflagstest"
 )
 
 // referencePage is the reference of all configuration keys of the daemons.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/cuemby/warren/internal/dataformat"
+	"github.com/cuemby/warren/internal/daemon/dataformat"
 	"github.com/cuemby/warren/packaging/document"
 )
 

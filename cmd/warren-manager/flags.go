@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/cuemby/warren/internal/daemonflags"
+	"github.com/cuemby/warren/internal/daemon/daemonflags"
 	"github.com/cuemby/warren/internal/manager"
 )
 

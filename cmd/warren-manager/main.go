@@ -16,7 +16,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
-	"github.com/cuemby/warren/internal/daemonflags"
+	"github.com/cuemby/warren/internal/daemon/daemonflags"
 	"github.com/cuemby/warren/internal/gcpacer"
 	"github.com/cuemby/warren/internal/manager"
 	"github.com/cuemby/warren/internal/version"

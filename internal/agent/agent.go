@@ -38,9 +38,9 @@ import (
 	"github.com/cuemby/warren/internal/agent/telemetry/usage"
 	"github.com/cuemby/warren/internal/agent/volumes"
 	"github.com/cuemby/warren/internal/agent/volumes/transfer"
-	"github.com/cuemby/warren/internal/dataformat"
-	scrape "github.com/cuemby/warren/internal/metrics"
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/daemon/dataformat"
+	scrape "github.com/cuemby/warren/internal/daemon/metrics"
+	"github.com/cuemby/warren/internal/trust/pki"
 	"github.com/cuemby/warren/internal/unixsocket"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

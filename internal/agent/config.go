@@ -17,9 +17,9 @@ import (
 	"github.com/cuemby/warren/internal/agent/runtime"
 	"github.com/cuemby/warren/internal/agent/tasks/supervisor"
 	"github.com/cuemby/warren/internal/agent/telemetry/traces"
-	"github.com/cuemby/warren/internal/registries"
-	"github.com/cuemby/warren/internal/specs"
-	"github.com/cuemby/warren/internal/tracing"
+	"github.com/cuemby/warren/internal/daemon/tracing"
+	"github.com/cuemby/warren/internal/model/specs"
+	"github.com/cuemby/warren/internal/registry/registryhosts"
 )
 
 // Config is the configuration of an agent.
@@ -51,7 +51,7 @@ type Config struct {
 	// runtime.
 	ContainerdAddress, ContainerdNamespace, Snapshotter, CgroupParent string
 	// Registries describes how to reach the registries of images.
-	Registries registries.Access
+	Registries registryhosts.Access
 	// ImageRetention is how long an image is kept after its last use by a task; 0 keeps it forever.
 	ImageRetention time.Duration
 	// MaxParallelStarts is the maximum number of containers that are created and started at the

@@ -15,8 +15,8 @@ import (
 	"github.com/cuemby/warren/internal/agent/cluster/control"
 	"github.com/cuemby/warren/internal/agent/cluster/membership"
 	"github.com/cuemby/warren/internal/agent/cluster/session"
-	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/texts"
+	"github.com/cuemby/warren/internal/trust/pki"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

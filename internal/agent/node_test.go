@@ -13,7 +13,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/cluster/membership"
 	"github.com/cuemby/warren/internal/agent/cluster/session"
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

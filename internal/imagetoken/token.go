@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/pki"
 )
 
 const (

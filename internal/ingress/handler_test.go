@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/cuemby/warren/internal/metrics/metricstest"
+	"github.com/cuemby/warren/internal/daemon/metrics/metricstest"
 )
 
 func TestMetricsCountRequestsWithoutRoutes(t *testing.T) {

@@ -12,12 +12,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cuemby/warren/internal/daemon/metrics"
 	"github.com/cuemby/warren/internal/ingress/agentlink"
 	"github.com/cuemby/warren/internal/ingress/certificates"
 	ingressmetrics "github.com/cuemby/warren/internal/ingress/metrics"
 	"github.com/cuemby/warren/internal/ingress/proxy"
-	"github.com/cuemby/warren/internal/metrics"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

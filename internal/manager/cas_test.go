@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cuemby/warren/internal/daemon/tracing"
 	"github.com/cuemby/warren/internal/manager"
-	"github.com/cuemby/warren/internal/outbound"
 	"github.com/cuemby/warren/internal/rpc"
-	"github.com/cuemby/warren/internal/tracing"
+	"github.com/cuemby/warren/internal/rpc/outbound"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )

@@ -35,7 +35,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/trust/identity"
 	"github.com/cuemby/warren/internal/manager/trust/keyring"
 	"github.com/cuemby/warren/internal/manager/workers/newerimages"
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/pki"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cuemby/warren/internal/dataformat"
+	"github.com/cuemby/warren/internal/daemon/dataformat"
 	"github.com/cuemby/warren/internal/manager"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

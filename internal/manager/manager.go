@@ -8,7 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cuemby/warren/internal/dataformat"
+	"github.com/cuemby/warren/internal/daemon/dataformat"
+	metricsserver "github.com/cuemby/warren/internal/daemon/metrics"
+	"github.com/cuemby/warren/internal/daemon/tracing"
 	"github.com/cuemby/warren/internal/manager/api"
 	"github.com/cuemby/warren/internal/manager/api/audit"
 	"github.com/cuemby/warren/internal/manager/cluster/enrollment"
@@ -30,9 +32,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/trust/identity"
 	"github.com/cuemby/warren/internal/manager/trust/keyring"
 	"github.com/cuemby/warren/internal/manager/workers/newerimages"
-	metricsserver "github.com/cuemby/warren/internal/metrics"
-	"github.com/cuemby/warren/internal/pki"
-	"github.com/cuemby/warren/internal/tracing"
+	"github.com/cuemby/warren/internal/trust/pki"
 )
 
 // handOverTimeout limits how long a stopping leader tries to transfer the leadership.

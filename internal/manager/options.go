@@ -7,10 +7,10 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/cuemby/warren/internal/clusterspec"
+	metricsserver "github.com/cuemby/warren/internal/daemon/metrics"
+	"github.com/cuemby/warren/internal/daemon/tracing"
 	"github.com/cuemby/warren/internal/manager/state/consensus"
-	metricsserver "github.com/cuemby/warren/internal/metrics"
-	"github.com/cuemby/warren/internal/tracing"
+	"github.com/cuemby/warren/internal/model/clusterspec"
 )
 
 // Options configures a manager. DataDir, Socket and Logger are required.

@@ -10,11 +10,11 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/cuemby/warren/internal/daemon/tracing"
+	"github.com/cuemby/warren/internal/daemon/tracing/tracetest"
 	"github.com/cuemby/warren/internal/manager"
+	"github.com/cuemby/warren/internal/model/traceparent"
 	"github.com/cuemby/warren/internal/rpc"
-	"github.com/cuemby/warren/internal/traceparent"
-	"github.com/cuemby/warren/internal/tracing"
-	"github.com/cuemby/warren/internal/tracing/tracetest"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -17,7 +17,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/cuemby/warren/internal/caller"
+	"github.com/cuemby/warren/internal/trust/caller"
 )
 
 // Options describes a unix socket.

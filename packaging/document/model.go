@@ -3,7 +3,7 @@ package document
 import (
 	"github.com/alecthomas/kong"
 
-	"github.com/cuemby/warren/internal/daemonflags"
+	"github.com/cuemby/warren/internal/daemon/daemonflags"
 )
 
 // Model returns the model of a daemon's flags.

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/compiler/protogen"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/cuemby/warren/internal/access"
+	"github.com/cuemby/warren/internal/trust/access"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cuemby/warren/internal/ctl/client"
-	"github.com/cuemby/warren/internal/dashboard"
+	"github.com/cuemby/warren/internal/webui"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -83,7 +83,7 @@ func measureDashboard(ctx context.Context, b *bench) (err error) {
 	if err != nil {
 		return err
 	}
-	server := httptest.NewServer(dashboard.Handler(user.Transport, user.Base))
+	server := httptest.NewServer(webui.Handler(user.Transport, user.Base))
 	defer server.Close()
 	defer server.CloseClientConnections()
 	allocator, end := chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, chromedp.WindowSize(1280, 900),

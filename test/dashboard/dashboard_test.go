@@ -13,7 +13,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/cuemby/warren/internal/ctl/client"
-	"github.com/cuemby/warren/internal/dashboard"
+	"github.com/cuemby/warren/internal/webui"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/test/simcluster"
 )
@@ -33,7 +33,7 @@ type browser struct {
 // an error that the test does not expect.
 func open(t *testing.T, user *client.Client) *browser {
 	t.Helper()
-	server := httptest.NewServer(dashboard.Handler(user.Transport, user.Base))
+	server := httptest.NewServer(webui.Handler(user.Transport, user.Base))
 	b := openAt(t, server.URL)
 	t.Cleanup(func() {
 		b.close()
@@ -304,7 +304,7 @@ func TestPageReconnects(t *testing.T) {
 // Another site, or another user of the computer, cannot make calls.
 func TestOtherSitesRefused(t *testing.T) {
 	c := start(t)
-	server := httptest.NewServer(dashboard.Handler(c.Client.Transport, c.Client.Base))
+	server := httptest.NewServer(webui.Handler(c.Client.Transport, c.Client.Base))
 	defer server.Close()
 	for header, value := range map[string]string{"Origin": "https://example.com", "Sec-Fetch-Site": "cross-site"} {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL+"/api/warren.v1.NodeService/ListNodes", strings.NewReader("{}"))

@@ -20,7 +20,7 @@ import (
 var pictures = flag.String("pictures", "", "save a picture of each view to this folder")
 
 // axe is the library that finds faults of accessibility. npm installs it beside the page's source.
-const axe = "../../internal/dashboard/page/node_modules/axe-core/axe.min.js"
+const axe = "../../internal/webui/page/node_modules/axe-core/axe.min.js"
 
 // views are those of the cluster that shop starts.
 var views = []string{

@@ -13,7 +13,7 @@ func Testable() error {
 	if _, err := exec.LookPath("chromium"); err != nil {
 		return errors.New("chromium is not installed")
 	}
-	if _, err := os.Stat(filepath.FromSlash("../../internal/dashboard/dist/index.html")); err != nil {
+	if _, err := os.Stat(filepath.FromSlash("../../internal/webui/dist/index.html")); err != nil {
 		return errors.New("\"make build\" has not built the page")
 	}
 	return nil

@@ -15,8 +15,8 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/cuemby/warren/internal/ctl/client/contexts"
-	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 	"github.com/cuemby/warren/test/cluster"

@@ -15,9 +15,9 @@ import (
 	"github.com/cuemby/warren/internal/agent/images/pull"
 	"github.com/cuemby/warren/internal/agent/tasks/secrets"
 	"github.com/cuemby/warren/internal/agent/volumes/archive"
-	"github.com/cuemby/warren/internal/filecopy"
-	"github.com/cuemby/warren/internal/logfilter"
-	"github.com/cuemby/warren/internal/registries"
+	"github.com/cuemby/warren/internal/archives/filecopy"
+	"github.com/cuemby/warren/internal/model/logfilter"
+	"github.com/cuemby/warren/internal/registry/registryhosts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -103,7 +103,7 @@ func TestInputOfAgent(t *testing.T) {
 				w.Header().Set("Www-Authenticate", `Bearer realm="http://`+r.Host+`/token",service="test"`)
 				w.WriteHeader(http.StatusUnauthorized)
 			})
-			client := pull.New(registries.Access{Insecure: must(registries.ParseInsecure([]string{host}))}, nil)
+			client := pull.New(registryhosts.Access{Insecure: must(registryhosts.ParseInsecure([]string{host}))}, nil)
 			ctx, transfer := client.Begin(t.Context(), nil, func() time.Duration { return time.Hour }, func(string) {})
 			defer transfer.End()
 			_, _, err := transfer.Resolver(ctx).Resolve(ctx, host+"/app:1")

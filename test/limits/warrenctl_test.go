@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cuemby/warren/internal/backupfile"
+	"github.com/cuemby/warren/internal/archives/backupfile"
 	"github.com/cuemby/warren/internal/ctl/client/contexts"
 	"github.com/cuemby/warren/internal/ctl/images/localimage"
 	"github.com/cuemby/warren/internal/ctl/input/compose"

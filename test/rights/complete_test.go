@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cuemby/warren/internal/access"
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/access"
+	"github.com/cuemby/warren/internal/trust/pki"
 	"github.com/cuemby/warren/packaging/document"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"

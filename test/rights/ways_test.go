@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
-	"github.com/cuemby/warren/internal/access"
-	callers "github.com/cuemby/warren/internal/caller"
+	"github.com/cuemby/warren/internal/trust/access"
+	callers "github.com/cuemby/warren/internal/trust/caller"
 )
 
 // way is a way into the cluster.

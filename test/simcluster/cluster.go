@@ -15,8 +15,8 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/client"
 	"github.com/cuemby/warren/internal/manager"
-	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

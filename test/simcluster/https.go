@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/pki"
 )
 
 // HTTPS returns a client that finds the manager under every host name. It uses other servers only at

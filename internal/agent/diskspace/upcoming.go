@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/model/lifecycle"
 )
 
 // Prefetch pulls and unpacks the images of tasks that wait, one after the other, until ctx ends.

@@ -30,7 +30,7 @@ import (
 	"github.com/cuemby/warren/internal/agent/images/imageshare"
 	"github.com/cuemby/warren/internal/agent/images/pull"
 	"github.com/cuemby/warren/internal/agent/workload"
-	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/model/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

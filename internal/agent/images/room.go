@@ -15,7 +15,7 @@ import (
 	"github.com/opencontainers/image-spec/identity"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/model/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

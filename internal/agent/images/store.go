@@ -13,7 +13,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/images/imageshare"
 	"github.com/cuemby/warren/internal/agent/images/pull"
-	"github.com/cuemby/warren/internal/registries"
+	"github.com/cuemby/warren/internal/registry/registryhosts"
 )
 
 // Options configures a Store.
@@ -28,7 +28,7 @@ type Options struct {
 	// survive a restart of the agent, but not a reboot, and must not be shared with another agent.
 	StateDir string
 	// Registries describes how to reach the registries of images.
-	Registries registries.Access
+	Registries registryhosts.Access
 	// ClusterLogin returns the cluster's logins for registries. It may be nil.
 	ClusterLogin pull.ClusterLogin
 	// Share, if set, gets the parts of images from other nodes.

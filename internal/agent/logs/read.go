@@ -16,7 +16,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/logfilter"
+	"github.com/cuemby/warren/internal/model/logfilter"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/cuemby/warren/internal/logfilter"
+	"github.com/cuemby/warren/internal/model/logfilter"
 )
 
 // tailCount counts the lines that a filter selects, while a log is read from its end.

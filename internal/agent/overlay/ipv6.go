@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/agent/overlay/link"
-	"github.com/cuemby/warren/internal/dualstack"
+	"github.com/cuemby/warren/internal/model/dualstack"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -26,7 +26,7 @@ import (
 	"github.com/cuemby/warren/internal/agent/overlay/rules/traffic"
 	"github.com/cuemby/warren/internal/agent/overlay/watch"
 	"github.com/cuemby/warren/internal/agent/overlay/wireguard"
-	"github.com/cuemby/warren/internal/dualstack"
+	"github.com/cuemby/warren/internal/model/dualstack"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

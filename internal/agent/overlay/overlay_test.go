@@ -30,7 +30,7 @@ import (
 	"github.com/cuemby/warren/internal/agent/overlay/rules"
 	"github.com/cuemby/warren/internal/agent/overlay/rules/traffic"
 	"github.com/cuemby/warren/internal/agent/store"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/cuemby/warren/internal/agent/overlay/port"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -22,9 +22,9 @@ import (
 	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/runtime/ocispec"
 	"github.com/cuemby/warren/internal/agent/workload"
-	"github.com/cuemby/warren/internal/logdriver"
-	"github.com/cuemby/warren/internal/reason"
-	rules "github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/logdriver"
+	"github.com/cuemby/warren/internal/model/reason"
+	rules "github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

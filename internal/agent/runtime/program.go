@@ -24,7 +24,7 @@ import (
 	"github.com/cuemby/warren/internal/agent/logs"
 	"github.com/cuemby/warren/internal/agent/runtime/initproc"
 	"github.com/cuemby/warren/internal/agent/workload"
-	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/model/reason"
 )
 
 // Program is a program that a user runs in a container, or in a new container beside it.

@@ -15,7 +15,7 @@ import (
 	"github.com/cuemby/warren/internal/agent/runtime/devices"
 	"github.com/cuemby/warren/internal/agent/runtime/ocispec"
 	"github.com/cuemby/warren/internal/agent/volumes"
-	"github.com/cuemby/warren/internal/logdriver"
+	"github.com/cuemby/warren/internal/model/logdriver"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/agent/workload"
-	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/model/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/test/containerdlab"
 )

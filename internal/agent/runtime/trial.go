@@ -14,8 +14,8 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/volumes"
 	"github.com/cuemby/warren/internal/agent/workload"
-	"github.com/cuemby/warren/internal/reason"
-	rules "github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/reason"
+	rules "github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

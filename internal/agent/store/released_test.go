@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/cuemby/warren/internal/dataformat"
+	"github.com/cuemby/warren/internal/daemon/dataformat"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/test/released"
 )

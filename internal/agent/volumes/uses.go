@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/cuemby/warren/internal/lifecycle"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/lifecycle"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

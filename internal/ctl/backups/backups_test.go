@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cuemby/warren/internal/backupfile"
+	"github.com/cuemby/warren/internal/archives/backupfile"
 	"github.com/cuemby/warren/internal/ctl/backups"
 )
 

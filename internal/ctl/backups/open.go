@@ -6,7 +6,7 @@ import (
 	"hash"
 	"io"
 
-	"github.com/cuemby/warren/internal/backupfile"
+	"github.com/cuemby/warren/internal/archives/backupfile"
 )
 
 // Reader reads a backup and decrypts it if necessary.

@@ -13,9 +13,9 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/model/traceparent"
 	"github.com/cuemby/warren/internal/rpc"
-	"github.com/cuemby/warren/internal/traceparent"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )

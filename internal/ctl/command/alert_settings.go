@@ -8,8 +8,8 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/ctl/client/failure"
+	"github.com/cuemby/warren/internal/model/clusterspec"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

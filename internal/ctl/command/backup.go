@@ -8,7 +8,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/cuemby/warren/internal/backupfile"
+	"github.com/cuemby/warren/internal/archives/backupfile"
 	"github.com/cuemby/warren/internal/ctl/backups"
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/output"

@@ -10,9 +10,9 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/cron"
 	"github.com/cuemby/warren/internal/ctl/client/failure"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/cron"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/inputlimit"
-	"github.com/cuemby/warren/internal/outbound"
+	"github.com/cuemby/warren/internal/rpc/outbound"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

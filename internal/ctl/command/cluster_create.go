@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/ctl/client"
 	"github.com/cuemby/warren/internal/ctl/machines"
+	"github.com/cuemby/warren/internal/model/clusterspec"
 )
 
 // ClusterCreate is the command `cluster create`.

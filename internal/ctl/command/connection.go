@@ -13,7 +13,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/client"
 	"github.com/cuemby/warren/internal/ctl/client/contexts"
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/traceparent"
+	"github.com/cuemby/warren/internal/model/traceparent"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

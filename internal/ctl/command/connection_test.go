@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/traceparent"
+	"github.com/cuemby/warren/internal/model/traceparent"
 )
 
 func TestCommandContinuesOrStartsTrace(t *testing.T) {

@@ -14,9 +14,9 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/cuemby/warren/internal/archives/filecopy"
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/output/view"
-	"github.com/cuemby/warren/internal/filecopy"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"

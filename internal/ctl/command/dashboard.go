@@ -22,7 +22,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/dashboard"
+	"github.com/cuemby/warren/internal/webui"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -54,7 +54,7 @@ func (c *Dashboard) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	d := &door{host: listener.Addr().String(), token: rand.Text(), session: rand.Text(), inside: dashboard.Handler(s.Transport, s.Base)}
+	d := &door{host: listener.Addr().String(), token: rand.Text(), session: rand.Text(), inside: webui.Handler(s.Transport, s.Base)}
 	server := &http.Server{Handler: d, ReadHeaderTimeout: headerTimeout}
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
 	address := fmt.Sprintf("http://%s/?token=%s", d.host, d.token)

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/cuemby/warren/internal/ctl/output/view"
-	"github.com/cuemby/warren/internal/registryclient"
+	"github.com/cuemby/warren/internal/registry/registryclient"
 	"github.com/cuemby/warren/internal/texts"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/view"
-	"github.com/cuemby/warren/internal/registryclient"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
+	"github.com/cuemby/warren/internal/registry/registryclient"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cuemby/warren/internal/reason"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/reason"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

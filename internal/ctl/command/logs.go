@@ -11,7 +11,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/output/logtail"
-	"github.com/cuemby/warren/internal/logfilter"
+	"github.com/cuemby/warren/internal/model/logfilter"
 	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -16,7 +16,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/images/imagebuild"
 	"github.com/cuemby/warren/internal/ctl/input/compose"
-	"github.com/cuemby/warren/internal/registryclient"
+	"github.com/cuemby/warren/internal/registry/registryclient"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

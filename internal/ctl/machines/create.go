@@ -15,11 +15,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/cuemby/warren/internal/clusterspec"
 	"github.com/cuemby/warren/internal/ctl/client"
 	"github.com/cuemby/warren/internal/ctl/client/contexts"
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/input/specflags"
+	"github.com/cuemby/warren/internal/model/clusterspec"
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

@@ -16,8 +16,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/pki"
-	"github.com/cuemby/warren/internal/software"
+	"github.com/cuemby/warren/internal/ospackages"
+	"github.com/cuemby/warren/internal/trust/pki"
 )
 
 //go:embed check.sh
@@ -67,7 +67,7 @@ var architectures = map[string]string{"x86_64": "amd64", "aarch64": "arm64"}
 // Check reads the facts about the machine.
 func (m *Machine) Check(ctx context.Context) error {
 	before := time.Now()
-	text, err := m.run(ctx, nil, software.FindInstaller+checkScript)
+	text, err := m.run(ctx, nil, ospackages.FindInstaller+checkScript)
 	if err != nil {
 		return err
 	}

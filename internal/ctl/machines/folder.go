@@ -16,7 +16,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cuemby/warren/internal/software"
+	"github.com/cuemby/warren/internal/ospackages"
 	"github.com/cuemby/warren/internal/texts"
 )
 
@@ -61,7 +61,7 @@ func Versions(from Packages, m *Machine, names []string) (versions []string, err
 	files, err := f.files(m, names)
 	for _, file := range files {
 		if parts := fileVersion.FindStringSubmatch(filepath.Base(file)); parts != nil {
-			versions = append(versions, software.ProgramVersion(parts[1]+parts[2]))
+			versions = append(versions, ospackages.ProgramVersion(parts[1]+parts[2]))
 		}
 	}
 	return versions, err

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cuemby/warren/internal/software"
+	"github.com/cuemby/warren/internal/ospackages"
 )
 
 //go:embed containerd.sh
@@ -61,7 +61,7 @@ func (r *remote) refuse(ctx context.Context, s *Session, w Wishes, newRepository
 			s.Warn(m.Name() + " belongs to a Docker Swarm. Warren runs beside it, but both can use all processors and memory of the machine")
 		}
 	}
-	s.Warn(software.Untested(systems)...)
+	s.Warn(ospackages.Untested(systems)...)
 	return nil
 }
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/cuemby/warren/internal/ctl/client/failure"
-	"github.com/cuemby/warren/internal/outbound"
+	"github.com/cuemby/warren/internal/rpc/outbound"
 	"github.com/cuemby/warren/internal/texts"
 )
 

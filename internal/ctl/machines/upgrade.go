@@ -5,18 +5,18 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/cuemby/warren/internal/software"
+	"github.com/cuemby/warren/internal/ospackages"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // Upgrade does a step of an upgrade on the machine, as agents do for SystemService.UpgradeNode. The
 // names of the packages may also be what Packages offers.
 func (m *Machine) Upgrade(ctx context.Context, r *warrenv1.UpgradeNodeRequest, packages []string) (*warrenv1.NodeSoftware, error) {
-	text, err := m.run(ctx, nil, software.Script, software.Arguments(r.GetStep(), r.GetVersion(), r.GetAllowOlder(), packages)...)
+	text, err := m.run(ctx, nil, ospackages.Script, ospackages.Arguments(r.GetStep(), r.GetVersion(), r.GetAllowOlder(), packages)...)
 	if err != nil {
 		return nil, err
 	}
-	has, err := software.Parse(text)
+	has, err := ospackages.Parse(text)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", m.Name(), err)
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 
 	"github.com/cuemby/warren/internal/inputlimit"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -15,7 +15,7 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 )
 
 // space is the space that shared files need at the managers.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 )
 
 func TestUnusedCertificatesRemovedIfSpaceRunsOut(t *testing.T) {

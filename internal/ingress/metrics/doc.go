@@ -1,4 +1,4 @@
 // Package metrics contains the metrics of warren-ingress for Prometheus.
 //
-// Start with New. Package internal/metrics serves them.
+// Start with New. Package internal/daemon/metrics serves them.
 package metrics

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	shared "github.com/cuemby/warren/internal/metrics"
+	shared "github.com/cuemby/warren/internal/daemon/metrics"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

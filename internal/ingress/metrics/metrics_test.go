@@ -7,8 +7,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/daemon/metrics/metricstest"
 	"github.com/cuemby/warren/internal/ingress/metrics"
-	"github.com/cuemby/warren/internal/metrics/metricstest"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

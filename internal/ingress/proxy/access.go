@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/cuemby/warren/internal/htpasswd"
+	"github.com/cuemby/warren/internal/trust/htpasswd"
 )
 
 // access has the users who may send requests to a route.

@@ -3,7 +3,7 @@ package api
 import (
 	"net/http"
 
-	"github.com/cuemby/warren/internal/caller"
+	"github.com/cuemby/warren/internal/trust/caller"
 )
 
 // refuseOtherSites refuses requests that a page of another site has caused. A browser shows the

@@ -8,9 +8,9 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/cuemby/warren/internal/caller"
 	. "github.com/cuemby/warren/internal/manager/api/apitest"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

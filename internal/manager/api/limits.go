@@ -12,9 +12,9 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/access"
-	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/inputlimit"
+	"github.com/cuemby/warren/internal/trust/access"
+	"github.com/cuemby/warren/internal/trust/caller"
 )
 
 const (

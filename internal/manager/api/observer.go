@@ -6,7 +6,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/traceparent"
+	"github.com/cuemby/warren/internal/model/traceparent"
 )
 
 // Observer is notified of calls. Its methods must return quickly.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cuemby/warren/internal/caller"
 	. "github.com/cuemby/warren/internal/manager/api/apitest"
+	"github.com/cuemby/warren/internal/trust/caller"
 )
 
 // Agents pass on the requests of their tasks, which must not have the rights of the agent.

@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/cuemby/warren/internal/backupfile"
+	"github.com/cuemby/warren/internal/archives/backupfile"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"

@@ -3,7 +3,7 @@ package dispatch
 import (
 	"testing"
 
-	"github.com/cuemby/warren/internal/clusterspec"
+	"github.com/cuemby/warren/internal/model/clusterspec"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/test/manual"
 )

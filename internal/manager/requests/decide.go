@@ -7,9 +7,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/traceparent"
+	"github.com/cuemby/warren/internal/model/traceparent"
+	"github.com/cuemby/warren/internal/trust/caller"
 )
 
 // Call says who makes a request, and when.

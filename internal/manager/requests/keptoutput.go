@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/id"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/caller"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

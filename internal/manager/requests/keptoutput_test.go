@@ -5,9 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

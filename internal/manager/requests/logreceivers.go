@@ -8,9 +8,9 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/cuemby/warren/internal/logdriver"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/logdriver"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

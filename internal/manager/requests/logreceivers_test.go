@@ -6,9 +6,9 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/logdriver"
 	. "github.com/cuemby/warren/internal/manager/api/apitest"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/model/logdriver"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

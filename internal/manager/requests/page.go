@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
-	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/model/reason"
 )
 
 // maxPage is the maximum number of objects on a page, and the default.

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

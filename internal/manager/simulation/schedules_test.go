@@ -17,13 +17,13 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/cron"
 	"github.com/cuemby/warren/internal/manager/loops/looptest"
 	"github.com/cuemby/warren/internal/manager/loops/replicas"
 	"github.com/cuemby/warren/internal/manager/loops/runner"
 	scheduleloop "github.com/cuemby/warren/internal/manager/loops/schedules"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/model/cron"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

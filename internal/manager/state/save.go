@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protodelim"
 
-	"github.com/cuemby/warren/internal/dataformat"
+	"github.com/cuemby/warren/internal/daemon/dataformat"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 )
 

@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/cuemby/warren/internal/tracing/tracetest"
+	"github.com/cuemby/warren/internal/daemon/tracing/tracetest"
 )
 
 // takeSpans runs a server that receives OpenTelemetry spans, and shows the received spans on

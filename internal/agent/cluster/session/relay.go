@@ -15,7 +15,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/allowance"
+	"github.com/cuemby/warren/internal/rpc/flowcontrol"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -138,7 +138,7 @@ func (s *relayStream) Receive(ctx context.Context) (*warrenv1.RelayResponse, err
 // receive passes the manager's messages to Receive until the manager ends the stream. When `served`
 // is closed, nobody needs them any more.
 func (s *relayStream) receive(ctx context.Context, served <-chan struct{}) {
-	allowed := allowance.NewReceiver(receiveWindow)
+	allowed := flowcontrol.NewReceiver(receiveWindow)
 	for {
 		m, err := s.call.Receive()
 		if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/cuemby/warren/internal/agent/images/uploads"
 	"github.com/cuemby/warren/internal/agent/tasks/exec"
 	"github.com/cuemby/warren/internal/agent/volumes/transfer"
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -20,8 +20,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/agent/tasks/exec"
-	"github.com/cuemby/warren/internal/allowance"
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/rpc/flowcontrol"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -911,7 +911,7 @@ func TestStreamLargeInBothDirections(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := next(t, m.relays, "relay")
-	var allowed allowance.Sender
+	var allowed flowcontrol.Sender
 	if first := next(t, r.heard, "first message"); first.GetReceiveLimit() == 0 {
 		t.Errorf("the agent sets no limit: %v", first)
 	} else {

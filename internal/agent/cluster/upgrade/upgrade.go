@@ -15,7 +15,7 @@ import (
 
 	"github.com/fsnotify/fsnotify"
 
-	"github.com/cuemby/warren/internal/software"
+	"github.com/cuemby/warren/internal/ospackages"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -92,7 +92,7 @@ func (m *Machine) finish(ctx context.Context, r *warrenv1.UpgradeNodeRequest, em
 	if err != nil {
 		return fmt.Errorf("read the result of the upgrade: %w", err)
 	}
-	has, err := software.Parse(string(result))
+	has, err := ospackages.Parse(string(result))
 	if err != nil {
 		return fmt.Errorf("%w: %s (the whole output is in %s on the machine)", err, lastLines(m.output()), m.path(logFile))
 	}
@@ -110,7 +110,7 @@ func (m *Machine) path(file string) string { return filepath.Join(m.dir, file) }
 func (m *Machine) start(ctx context.Context, r *warrenv1.UpgradeNodeRequest) error {
 	m.starting.Lock()
 	defer m.starting.Unlock()
-	arguments := software.Arguments(r.GetStep(), r.GetVersion(), r.GetAllowOlder(), r.GetPackages())
+	arguments := ospackages.Arguments(r.GetStep(), r.GetVersion(), r.GetAllowOlder(), r.GetPackages())
 	words := strings.Join(arguments, "\n")
 	state, err := unitState(ctx)
 	if err != nil {
@@ -126,7 +126,7 @@ func (m *Machine) start(ctx context.Context, r *warrenv1.UpgradeNodeRequest) err
 		return errors.New("the machine does another step of an upgrade: try again when it has ended")
 	}
 	err = os.MkdirAll(m.dir, 0o700)
-	for file, content := range map[string]string{scriptFile: software.Script, argumentsFile: words, resultFile: "", logFile: ""} {
+	for file, content := range map[string]string{scriptFile: ospackages.Script, argumentsFile: words, resultFile: "", logFile: ""} {
 		err = errors.Join(err, os.WriteFile(m.path(file), []byte(content), 0o600))
 	}
 	if removed := os.Remove(m.path(endedFile)); !errors.Is(removed, fs.ErrNotExist) {

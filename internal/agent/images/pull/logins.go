@@ -4,11 +4,11 @@ import (
 	"context"
 	"sync"
 
-	"github.com/cuemby/warren/internal/registries"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
+	"github.com/cuemby/warren/internal/registry/registryhosts"
 )
 
-// ClusterLogin returns the cluster's login for a registry, as registries.Login does for the node's
+// ClusterLogin returns the cluster's login for a registry, as registryhosts.Login does for the node's
 // own logins. Both results are empty if the cluster has no login for this registry.
 type ClusterLogin func(ctx context.Context, registry string) (user, secret string)
 
@@ -37,12 +37,12 @@ type logins struct {
 	secret string
 }
 
-// login implements the field Login of registries.Access.
+// login implements the field Login of registryhosts.Access.
 func (l *logins) login(ctx context.Context, registry, host string) (user, secret string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.source == fromNode {
-		user, secret, err = registries.Login(ctx, l.dockerConfig, host)
+		user, secret, err = registryhosts.Login(ctx, l.dockerConfig, host)
 		if err != nil || secret != "" {
 			l.used = fromNode
 			return user, secret, err

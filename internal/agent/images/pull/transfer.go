@@ -14,7 +14,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/images/imageshare"
 	"github.com/cuemby/warren/internal/inputlimit"
-	"github.com/cuemby/warren/internal/registries"
+	"github.com/cuemby/warren/internal/registry/registryhosts"
 )
 
 // silence is how long a registry may send nothing in the middle of an answer. containerd's CRI
@@ -24,7 +24,7 @@ const silence = 5 * time.Minute
 
 // Client downloads images from registries. It is safe for concurrent use.
 type Client struct {
-	access  registries.Access
+	access  registryhosts.Access
 	cluster ClusterLogin
 	limits  *limits
 	// Silence is how long a registry may send nothing before a Transfer ends.
@@ -34,7 +34,7 @@ type Client struct {
 }
 
 // New returns a Client. The function `cluster` may be nil if the cluster has no logins.
-func New(access registries.Access, cluster ClusterLogin) *Client {
+func New(access registryhosts.Access, cluster ClusterLogin) *Client {
 	return &Client{access: access, cluster: cluster, limits: newLimits(time.Now), Silence: silence}
 }
 
@@ -44,7 +44,7 @@ type Transfer struct {
 	client   *Client
 	cancel   context.CancelCauseFunc
 	watchdog *watchdog
-	access   registries.Access
+	access   registryhosts.Access
 	logins   logins
 
 	mu     sync.Mutex

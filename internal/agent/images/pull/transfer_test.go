@@ -13,7 +13,7 @@ import (
 
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/cuemby/warren/internal/registries"
+	"github.com/cuemby/warren/internal/registry/registryhosts"
 )
 
 func TestPullProgressText(t *testing.T) {
@@ -41,7 +41,7 @@ func TestPullEndsIfRegistryStopsSending(t *testing.T) {
 	}))
 	defer server.Close()
 	defer close(ending)
-	client := New(registries.Access{}, nil)
+	client := New(registryhosts.Access{}, nil)
 	client.Silence = 100 * time.Millisecond
 	ctx, transfer := client.Begin(t.Context(), nil, nil, func(string) {})
 	defer transfer.End()

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/agent/logs"
-	"github.com/cuemby/warren/internal/logdriver"
+	"github.com/cuemby/warren/internal/model/logdriver"
 	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

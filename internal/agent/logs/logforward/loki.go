@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/logdriver"
+	"github.com/cuemby/warren/internal/model/logdriver"
 	"github.com/cuemby/warren/internal/texts"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/agent/logs"
-	"github.com/cuemby/warren/internal/logdriver"
+	"github.com/cuemby/warren/internal/model/logdriver"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

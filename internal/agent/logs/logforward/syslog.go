@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/logdriver"
+	"github.com/cuemby/warren/internal/model/logdriver"
 )
 
 // localSyslog are the addresses of the syslog daemon on the node, as syslog(3) uses them.

@@ -3,7 +3,7 @@ package catalog
 import (
 	"net/netip"
 
-	"github.com/cuemby/warren/internal/dualstack"
+	"github.com/cuemby/warren/internal/model/dualstack"
 )
 
 // SetIPv6 sets the cluster's IPv6 range. It is the zero Prefix if this node has no IPv6.

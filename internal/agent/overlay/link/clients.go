@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cuemby/warren/internal/agent/overlay/rules/traffic"
-	"github.com/cuemby/warren/internal/dualstack"
+	"github.com/cuemby/warren/internal/model/dualstack"
 )
 
 // A client outside the cluster can connect to a published port of any node, also if the task runs on

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cuemby/warren/internal/dualstack"
+	"github.com/cuemby/warren/internal/model/dualstack"
 )
 
 var ipv6Range = netip.MustParsePrefix("fd12:3456:789a::/96")

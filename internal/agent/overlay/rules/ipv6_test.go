@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/cuemby/warren/internal/agent/overlay/rules/traffic"
-	"github.com/cuemby/warren/internal/dualstack"
+	"github.com/cuemby/warren/internal/model/dualstack"
 )
 
 func TestIPv6ConnectionsAvoidTasksWithoutIPv6(t *testing.T) {

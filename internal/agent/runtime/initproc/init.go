@@ -10,7 +10,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 
 	"github.com/opencontainers/runtime-spec/specs-go"
 
-	rules "github.com/cuemby/warren/internal/specs"
+	rules "github.com/cuemby/warren/internal/model/specs"
 )
 
 // capabilityNames has the name of every capability, at the index of its number.

@@ -12,7 +12,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/cuemby/warren/internal/agent/runtime/initproc"
-	rules "github.com/cuemby/warren/internal/specs"
+	rules "github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/moby/sys/signal"
 
 	"github.com/cuemby/warren/internal/agent/runtime"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/volumes/archive"
 	"github.com/cuemby/warren/internal/agent/volumes/transfer"
-	"github.com/cuemby/warren/internal/filecopy"
+	"github.com/cuemby/warren/internal/archives/filecopy"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/cuemby/warren/internal/allowance"
+	"github.com/cuemby/warren/internal/rpc/flowcontrol"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -15,7 +15,7 @@ const inputWindow = 1 << 20
 // input contains the user's input until the program reads it. Users who respect the allowance never
 // have to wait in `add`. So their signals reach the program even if it does not read its input.
 type input struct {
-	allowed *allowance.Receiver // only the reader of the input uses it
+	allowed *flowcontrol.Receiver // only the reader of the input uses it
 
 	changed sync.Cond
 	parts   [][]byte
@@ -26,7 +26,7 @@ type input struct {
 
 // newInput returns an input that is abandoned when ctx ends.
 func newInput(ctx context.Context) *input {
-	i := &input{allowed: allowance.NewReceiver(inputWindow), changed: sync.Cond{L: new(sync.Mutex)}}
+	i := &input{allowed: flowcontrol.NewReceiver(inputWindow), changed: sync.Cond{L: new(sync.Mutex)}}
 	context.AfterFunc(ctx, func() {
 		i.changed.L.Lock()
 		defer i.changed.L.Unlock()

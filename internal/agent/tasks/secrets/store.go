@@ -19,8 +19,8 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/inputlimit"
-	"github.com/cuemby/warren/internal/logdriver"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/logdriver"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/templatelimit"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -3,7 +3,7 @@ package supervisor
 import (
 	"context"
 
-	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/model/lifecycle"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/store"
 	"github.com/cuemby/warren/internal/agent/workload"
-	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/model/lifecycle"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/agent/store"
-	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

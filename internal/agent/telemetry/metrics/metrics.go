@@ -12,7 +12,7 @@ import (
 	"github.com/cuemby/warren/internal/agent/runtime"
 	"github.com/cuemby/warren/internal/agent/tasks/supervisor"
 	"github.com/cuemby/warren/internal/agent/telemetry/traffic"
-	shared "github.com/cuemby/warren/internal/metrics"
+	shared "github.com/cuemby/warren/internal/daemon/metrics"
 )
 
 // Sources are the functions that are called at each scrape.

@@ -16,7 +16,7 @@ import (
 	"github.com/cuemby/warren/internal/agent/tasks/supervisor"
 	"github.com/cuemby/warren/internal/agent/telemetry/metrics"
 	"github.com/cuemby/warren/internal/agent/telemetry/traffic"
-	"github.com/cuemby/warren/internal/metrics/metricstest"
+	"github.com/cuemby/warren/internal/daemon/metrics/metricstest"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

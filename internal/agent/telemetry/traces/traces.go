@@ -6,9 +6,9 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 
 	"github.com/cuemby/warren/internal/agent/tasks/supervisor"
+	"github.com/cuemby/warren/internal/daemon/tracing"
+	"github.com/cuemby/warren/internal/model/traceparent"
 	"github.com/cuemby/warren/internal/texts"
-	"github.com/cuemby/warren/internal/traceparent"
-	"github.com/cuemby/warren/internal/tracing"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/tasks/supervisor"
 	"github.com/cuemby/warren/internal/agent/telemetry/traces"
-	"github.com/cuemby/warren/internal/traceparent"
-	"github.com/cuemby/warren/internal/tracing"
+	"github.com/cuemby/warren/internal/daemon/tracing"
+	"github.com/cuemby/warren/internal/model/traceparent"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

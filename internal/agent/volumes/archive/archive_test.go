@@ -25,7 +25,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sys/unix"
 
-	"github.com/cuemby/warren/internal/filecopy"
+	"github.com/cuemby/warren/internal/archives/filecopy"
 )
 
 // describeTree returns a line for each file below dir: everything that an archive must preserve.

@@ -22,7 +22,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sys/unix"
 
-	"github.com/cuemby/warren/internal/filecopy"
+	"github.com/cuemby/warren/internal/archives/filecopy"
 	"github.com/cuemby/warren/internal/inputlimit"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sys/unix"
 
-	"github.com/cuemby/warren/internal/filecopy"
+	"github.com/cuemby/warren/internal/archives/filecopy"
 )
 
 // encoders is the number of goroutines that compress. More would take processors away from the tasks

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/volumes"
 	"github.com/cuemby/warren/internal/agent/volumes/archive"
-	"github.com/cuemby/warren/internal/filecopy"
+	"github.com/cuemby/warren/internal/archives/filecopy"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

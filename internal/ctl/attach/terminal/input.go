@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/allowance"
 	"github.com/cuemby/warren/internal/ctl/client/failure"
+	"github.com/cuemby/warren/internal/rpc/flowcontrol"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -30,7 +30,7 @@ const signalTime = time.Second
 // another goroutine still counts the user's signals.
 type input struct {
 	*connection
-	allowed allowance.Sender // keeps the way to the program free for signals
+	allowed flowcontrol.Sender // keeps the way to the program free for signals
 	data    chan *warrenv1.ProgramInput
 	control chan control
 	resized chan struct{}

@@ -12,7 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/pki"
 )
 
 // Context contains what is needed to connect to a cluster: addresses and the user's credentials.

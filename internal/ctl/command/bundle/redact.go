@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/descriptorpb"
 
-	"github.com/cuemby/warren/internal/logdriver"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/logdriver"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

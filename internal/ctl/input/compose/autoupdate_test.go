@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 )
 
 func TestUpdateLabels(t *testing.T) {

@@ -7,7 +7,7 @@
 // definitions: Lookup("limit-memory").Set(spec, "512m").
 //
 // Flags have the names, units and formats of `docker service` if the meaning is the same. The
-// package checks the format of values, and flags that exclude each other. internal/specs finds
+// package checks the format of values, and flags that exclude each other. internal/model/specs finds
 // values that cannot work on any node. Managers check everything else.
 //
 // Start reading at Field, then the list in fields.go, then Create.Spec and Update.Apply.

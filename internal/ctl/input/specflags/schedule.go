@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/cuemby/warren/internal/cron"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/cron"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

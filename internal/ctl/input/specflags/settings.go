@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/cuemby/warren/internal/logdriver"
+	"github.com/cuemby/warren/internal/model/logdriver"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

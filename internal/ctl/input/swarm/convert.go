@@ -16,8 +16,8 @@ import (
 	"github.com/moby/moby/api/types/network"
 	docker "github.com/moby/moby/api/types/swarm"
 
-	"github.com/cuemby/warren/internal/logdriver"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/logdriver"
+	"github.com/cuemby/warren/internal/model/specs"
 )
 
 // File returns the Compose file of a stack, which `warrenctl stack deploy` accepts. It also returns

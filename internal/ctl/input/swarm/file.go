@@ -8,7 +8,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/cuemby/warren/internal/composefile"
+	"github.com/cuemby/warren/internal/model/composefile"
 )
 
 // keyOrder contains the order in which people expect the keys of a mapping, by the mapping's path.

@@ -19,7 +19,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	docker "github.com/moby/moby/api/types/swarm"
 
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 )
 
 // stackLabel is the label that `docker stack deploy` gives to everything in a stack.

@@ -10,8 +10,8 @@ import (
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/machines"
 	"github.com/cuemby/warren/internal/ctl/output/view"
-	"github.com/cuemby/warren/internal/pki"
-	"github.com/cuemby/warren/internal/software"
+	"github.com/cuemby/warren/internal/ospackages"
+	"github.com/cuemby/warren/internal/trust/pki"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -51,7 +51,7 @@ func (u *upgrade) checkFolder() error {
 			return err
 		}
 		for _, v := range versions {
-			if dotted(v) != dotted(software.ProgramVersion(u.version)) || u.older && u.Version == "" {
+			if dotted(v) != dotted(ospackages.ProgramVersion(u.version)) || u.older && u.Version == "" {
 				return failure.Usagef("nothing was changed: %s has version %s, which is not the newest or the requested one: "+
 					"give --packages with another folder, also to continue an interrupted upgrade, or run `warrenctl cluster upgrade %[2]s` with this folder",
 					view.PackageSource(u.from.Source), version.Display(v))

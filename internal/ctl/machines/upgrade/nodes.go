@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/cuemby/warren/internal/ctl/output/view"
-	"github.com/cuemby/warren/internal/software"
+	"github.com/cuemby/warren/internal/ospackages"
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -86,7 +86,7 @@ func (u *upgrade) upgradeNode(ctx context.Context, t *machine) error {
 			return err
 		}
 	}
-	u.board.Done(t.name, fmt.Sprintf("runs version %s, and %s", software.DisplayVersion(u.version), texts.Plural(len(before), "task")))
+	u.board.Done(t.name, fmt.Sprintf("runs version %s, and %s", ospackages.DisplayVersion(u.version), texts.Plural(len(before), "task")))
 	return nil
 }
 
@@ -104,7 +104,7 @@ func (u *upgrade) awaitNode(ctx context.Context, t *machine, before []*warrenv1.
 		if now := n.GetStatus().GetState(); now != warrenv1.NodeState_NODE_STATE_READY {
 			return "the node is " + view.NodeState(now), nil
 		}
-		if v := n.GetFacts().GetAgentVersion(); v != software.ProgramVersion(u.version) {
+		if v := n.GetFacts().GetAgentVersion(); v != ospackages.ProgramVersion(u.version) {
 			return "its agent still runs version " + version.Display(v) + ": restart warren-agent there if it was not restarted", nil
 		}
 		t.node = n

@@ -9,8 +9,8 @@ import (
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/view"
-	"github.com/cuemby/warren/internal/software"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
+	"github.com/cuemby/warren/internal/ospackages"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -94,7 +94,7 @@ func chooseVersion(targets []*machine, wanted string) (string, error) {
 		return common[0], nil
 	}
 	for _, v := range common {
-		if wanted == v || wanted == software.ProgramVersion(v) || "v"+strings.TrimPrefix(wanted, "v") == software.DisplayVersion(v) {
+		if wanted == v || wanted == ospackages.ProgramVersion(v) || "v"+strings.TrimPrefix(wanted, "v") == ospackages.DisplayVersion(v) {
 			return v, nil
 		}
 	}
@@ -113,7 +113,7 @@ func heldBack(targets []*machine, chosen string) (problems []string) {
 	}
 	for _, t := range targets {
 		if newest != "" && !slices.ContainsFunc(t.software.GetPackages(), func(p *warrenv1.NodePackage) bool { return slices.Contains(versionsOf(p), newest) }) {
-			problems = append(problems, fmt.Sprintf("version %s is not installed, because %s cannot install it: check its package repository", software.DisplayVersion(newest), t.name))
+			problems = append(problems, fmt.Sprintf("version %s is not installed, because %s cannot install it: check its package repository", ospackages.DisplayVersion(newest), t.name))
 		}
 	}
 	return problems
@@ -134,7 +134,7 @@ func describeOffers(targets []*machine) string {
 		var versions []string
 		for _, p := range t.software.GetPackages() {
 			for _, v := range versionsOf(p) {
-				if v := software.DisplayVersion(v); !slices.Contains(versions, v) {
+				if v := ospackages.DisplayVersion(v); !slices.Contains(versions, v) {
 					versions = append(versions, v)
 				}
 			}

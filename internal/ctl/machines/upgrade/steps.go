@@ -19,8 +19,8 @@ import (
 	"github.com/cuemby/warren/internal/ctl/machines"
 	"github.com/cuemby/warren/internal/ctl/output/progress"
 	"github.com/cuemby/warren/internal/ctl/output/view"
+	"github.com/cuemby/warren/internal/ospackages"
 	"github.com/cuemby/warren/internal/rpc"
-	"github.com/cuemby/warren/internal/software"
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -116,12 +116,12 @@ func (u *upgrade) prepare(ctx context.Context) error {
 	for _, t := range u.targets {
 		systems[t.name] = t.software.GetSystem()
 	}
-	u.Warn(software.Untested(systems)...)
+	u.Warn(ospackages.Untested(systems)...)
 	if u.version, err = chooseVersion(u.targets, u.Version); err != nil {
 		return err
 	}
 	if names := tooOld(u.targets, u.version); len(names) > 0 {
-		return fmt.Errorf("nothing was changed: version %s cannot read the data that the newer version has written: %s: install a newer version, or restore a backup from before the upgrade", software.DisplayVersion(u.version), strings.Join(names, ", "))
+		return fmt.Errorf("nothing was changed: version %s cannot read the data that the newer version has written: %s: install a newer version, or restore a backup from before the upgrade", ospackages.DisplayVersion(u.version), strings.Join(names, ", "))
 	}
 	u.older = isOlder(u.targets, u.version)
 	if err := u.checkFolder(); err != nil {
@@ -294,7 +294,7 @@ func (u *upgrade) ask(ctx context.Context, t *machine, r *warrenv1.UpgradeNodeRe
 			return nil, err
 		}
 		if m.GetSoftware() != nil {
-			software.DropUninstalled(m.GetSoftware())
+			ospackages.DropUninstalled(m.GetSoftware())
 			return m.GetSoftware(), nil
 		}
 		if u.Err.Terminal {
@@ -317,7 +317,7 @@ func (u *upgrade) step(t *machine, step string) {
 func (u *upgrade) packagesOf(t *machine, managers bool) (names []string) {
 	for _, p := range t.software.GetPackages() {
 		early := t.manager != nil && (p.GetName() == machines.ManagerPackage || p.GetName() == machines.ClientPackage)
-		if early == managers && (p.GetVersion() != u.version || t.runs(p.GetName()) != software.ProgramVersion(u.version)) {
+		if early == managers && (p.GetVersion() != u.version || t.runs(p.GetName()) != ospackages.ProgramVersion(u.version)) {
 			names = append(names, p.GetName())
 		}
 	}
@@ -333,7 +333,7 @@ func (t *machine) runs(name string) string {
 	case name == "warren-agent" && t.node != nil:
 		return t.node.GetFacts().GetAgentVersion()
 	}
-	return software.ProgramVersion(software.Find(t.software, name).GetVersion())
+	return ospackages.ProgramVersion(ospackages.Find(t.software, name).GetVersion())
 }
 
 // plan returns the machines in the order in which they are upgraded.
@@ -344,7 +344,7 @@ func (u *upgrade) plan() []Planned {
 		if len(names) == 0 {
 			return
 		}
-		p := Planned{Machine: t.name, Packages: names, To: software.DisplayVersion(u.version), Over: "agent"}
+		p := Planned{Machine: t.name, Packages: names, To: ospackages.DisplayVersion(u.version), Over: "agent"}
 		if t.over != nil {
 			p.Over = "ssh"
 			if t.over.Target == "" {
@@ -411,7 +411,7 @@ func (u *upgrade) run(ctx context.Context) error {
 
 // install installs the packages on a machine.
 func (u *upgrade) install(ctx context.Context, t *machine, names []string) error {
-	u.step(t, "installing "+strings.Join(names, ", ")+" "+software.DisplayVersion(u.version))
+	u.step(t, "installing "+strings.Join(names, ", ")+" "+ospackages.DisplayVersion(u.version))
 	has, err := u.do(ctx, t, &warrenv1.UpgradeNodeRequest{
 		Step: warrenv1.UpgradeStep_UPGRADE_STEP_WARREN, Packages: names, Version: u.version, AllowOlder: u.older,
 	})
@@ -436,7 +436,7 @@ func (u *upgrade) managers(ctx context.Context) error {
 		if err := u.awaitManager(ctx, t); err != nil {
 			return err
 		}
-		u.board.Done(t.name, "the manager runs version "+software.DisplayVersion(u.version))
+		u.board.Done(t.name, "the manager runs version "+ospackages.DisplayVersion(u.version))
 	}
 	return nil
 }
@@ -453,7 +453,7 @@ func (u *upgrade) awaitManager(ctx context.Context, t *machine) error {
 		problem = "its manager has left the cluster"
 		for _, m := range res.GetManagers() {
 			switch {
-			case m.GetId() == t.manager.GetId() && m.GetVersion() != software.ProgramVersion(u.version):
+			case m.GetId() == t.manager.GetId() && m.GetVersion() != ospackages.ProgramVersion(u.version):
 				return "its manager still runs version " + version.Display(m.GetVersion()) + ": restart warren-manager there if it was not restarted", nil
 			case !m.GetReachable() && !m.GetLeader():
 				return "manager " + view.ManagerName(m) + " cannot be reached", nil

@@ -8,7 +8,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/machines"
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/software"
+	"github.com/cuemby/warren/internal/ospackages"
 	"github.com/cuemby/warren/internal/version"
 )
 
@@ -51,7 +51,7 @@ func (c *Options) Run(ctx context.Context, s *machines.Session) error {
 		return err
 	}
 	if len(plan) == 0 {
-		s.Err.Printf("All machines run version %s.", software.DisplayVersion(u.version))
+		s.Err.Printf("All machines run version %s.", ospackages.DisplayVersion(u.version))
 		if u.spec.GetPackages() == nil && !from.Given && !c.OS && c.Version == "" {
 			s.Err.Printf("Their package repositories have no newer one. To upgrade from a folder, give --packages FOLDER --ssh root@{hostname}.")
 		}
@@ -77,7 +77,7 @@ func (c *Options) Run(ctx context.Context, s *machines.Session) error {
 		return fmt.Errorf("%w\nThe upgrade has stopped. Containers keep running. When the problem is solved, run the same command again to continue, or `warrenctl cluster upgrade VERSION` with the old version to go back", err)
 	}
 	u.remember(ctx)
-	s.Err.Printf("All machines run version %s.", software.DisplayVersion(u.version))
+	s.Err.Printf("All machines run version %s.", ospackages.DisplayVersion(u.version))
 	return nil
 }
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/logfilter"
+	"github.com/cuemby/warren/internal/model/logfilter"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/ctl/output/view"
-	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/model/reason"
 	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

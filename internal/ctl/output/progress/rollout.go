@@ -9,8 +9,8 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/view"
-	"github.com/cuemby/warren/internal/reason"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/reason"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/cuemby/warren/internal/backupfile"
+	"github.com/cuemby/warren/internal/archives/backupfile"
 	"github.com/cuemby/warren/internal/version"
 )
 

@@ -9,8 +9,8 @@ import (
 	"github.com/distribution/reference"
 
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/texts"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/input/specflags"
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/imagetag"
-	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/model/imagetag"
+	"github.com/cuemby/warren/internal/model/reason"
 	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/outbound"
+	"github.com/cuemby/warren/internal/rpc/outbound"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/allowance"
+	"github.com/cuemby/warren/internal/rpc/flowcontrol"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -45,7 +45,7 @@ func (n *BlobNode) write(p *warrenv1.WriteBlobPurpose, stream AgentStream, send 
 		send(&warrenv1.BlobData{Full: "the disk has no room: free space there", Done: true})
 		return
 	}
-	allowed := allowance.NewReceiver(1 << 20)
+	allowed := flowcontrol.NewReceiver(1 << 20)
 	_ = stream.Send(&warrenv1.RelayRequest{ReceiveLimit: allowed.Limit()})
 	send(&warrenv1.BlobData{Offset: stored, Done: p.GetOffsetOnly() || p.GetCancel() || wrong})
 	if p.GetCancel() {

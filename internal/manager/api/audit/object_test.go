@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/cuemby/warren/internal/access"
+	"github.com/cuemby/warren/internal/trust/access"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

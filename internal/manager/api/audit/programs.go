@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cuemby/warren/internal/logdriver"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/logdriver"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

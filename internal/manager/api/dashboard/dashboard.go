@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/caller"
-	page "github.com/cuemby/warren/internal/dashboard"
-	"github.com/cuemby/warren/internal/inprocess"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/rpc/inprocess"
+	"github.com/cuemby/warren/internal/trust/caller"
+	"github.com/cuemby/warren/internal/trust/pki"
+	page "github.com/cuemby/warren/internal/webui"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"github.com/cuemby/warren/internal/caller"
+	"github.com/cuemby/warren/internal/trust/caller"
 )
 
 func TestServesPeopleAndNotPrograms(t *testing.T) {

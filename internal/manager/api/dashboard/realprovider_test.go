@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cuemby/warren/internal/outbound"
+	"github.com/cuemby/warren/internal/rpc/outbound"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/test/simcluster"
 )

@@ -20,13 +20,13 @@ import (
 	"golang.org/x/oauth2"
 	"golang.org/x/sync/singleflight"
 
-	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/outbound"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/rpc"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/rpc/outbound"
 	"github.com/cuemby/warren/internal/texts"
+	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/caller"
+	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/cuemby/warren/internal/inputlimit"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 )
 
 // filters are the conditions of a list request: the accepted values of each key.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/cuemby/warren/internal/caller"
+	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

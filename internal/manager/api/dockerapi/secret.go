@@ -7,8 +7,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/rpc"
-	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/id"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/rpc"
-	"github.com/cuemby/warren/internal/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/system"
 
-	"github.com/cuemby/warren/internal/logdriver"
+	"github.com/cuemby/warren/internal/model/logdriver"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

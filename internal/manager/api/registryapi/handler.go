@@ -14,11 +14,11 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/opencontainers/go-digest"
 
-	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/imagetoken"
-	"github.com/cuemby/warren/internal/inprocess"
-	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/rpc/inprocess"
+	"github.com/cuemby/warren/internal/trust/caller"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )

@@ -20,8 +20,8 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/cuemby/warren/internal/inputlimit"
-	"github.com/cuemby/warren/internal/outbound"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
+	"github.com/cuemby/warren/internal/rpc/outbound"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/backupfile"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/archives/backupfile"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cuemby/warren/internal/dataformat"
+	"github.com/cuemby/warren/internal/daemon/dataformat"
 	"github.com/cuemby/warren/internal/id"
 	"github.com/cuemby/warren/internal/manager/cluster/leadership"
 	"github.com/cuemby/warren/internal/manager/cluster/membership"
@@ -29,7 +29,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/manager/trust/identity"
 	"github.com/cuemby/warren/internal/manager/trust/keyring"
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/pki"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

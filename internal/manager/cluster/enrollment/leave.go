@@ -12,7 +12,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/dataformat"
+	"github.com/cuemby/warren/internal/daemon/dataformat"
 	"github.com/cuemby/warren/internal/manager/backup"
 	"github.com/cuemby/warren/internal/manager/cluster/raftnode"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"

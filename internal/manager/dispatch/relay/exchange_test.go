@@ -18,9 +18,9 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/allowance"
-	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/rpc/flowcontrol"
+	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -363,7 +363,7 @@ func TestRelayStreamSendsToAgent(t *testing.T) {
 func TestRelayStreamLargeInBothDirections(t *testing.T) {
 	_, stream, agent, _ := openStream(t)
 	const window = 1 << 20
-	allowed := allowance.NewReceiver(window)
+	allowed := flowcontrol.NewReceiver(window)
 	if err := agent.Send(&warrenv1.RelayRequest{ReceiveLimit: allowed.Limit(), Data: &warrenv1.RelayRequest_Port{Port: &warrenv1.PortData{}}}); err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/allowance"
+	"github.com/cuemby/warren/internal/rpc/flowcontrol"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -23,7 +23,7 @@ type Stream struct {
 	connected chan struct{}
 	messages  chan *warrenv1.RelayRequest
 	outgoing  chan outgoing
-	allowance allowance.Sender
+	allowance flowcontrol.Sender
 	closing   sync.Once
 	closed    chan struct{} // closed by the reader
 	ended     chan struct{} // closed when the agent has ended the stream, after err was set

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"net/netip"
 
-	"github.com/cuemby/warren/internal/clusterspec"
+	"github.com/cuemby/warren/internal/model/clusterspec"
 )
 
 // The range of dynamic ports. If a service does not specify on which port of the nodes it is

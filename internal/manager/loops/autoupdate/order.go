@@ -6,11 +6,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/imagetag"
 	"github.com/cuemby/warren/internal/manager/rules/progress"
 	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/imagetag"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -1,12 +1,12 @@
 package jobs
 
 import (
-	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/rules/placement"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/reason"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/lifecycle"
+	"github.com/cuemby/warren/internal/model/reason"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
-	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/model/lifecycle"
+	"github.com/cuemby/warren/internal/model/reason"
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
-	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/model/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -3,7 +3,7 @@ package scheduler
 import (
 	"net/netip"
 
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 )
 
 // onSomeAddress returns the key under which the map node.ports counts the tasks that use p's port

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/cuemby/warren/internal/manager/rules/slot"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 )
 
 // spare is the room that jobs leave free, so that services can still be updated. An update starts

@@ -3,7 +3,7 @@ package events
 import (
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/reason"
+	"github.com/cuemby/warren/internal/model/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

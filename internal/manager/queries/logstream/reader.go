@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/rules/netconfig"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/model/lifecycle"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

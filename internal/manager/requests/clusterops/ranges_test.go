@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cuemby/warren/internal/clusterspec"
+	"github.com/cuemby/warren/internal/model/clusterspec"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

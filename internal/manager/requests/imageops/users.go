@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cuemby/warren/internal/imagetag"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/imagetag"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

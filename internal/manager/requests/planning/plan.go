@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/cuemby/warren/internal/lifecycle"
 	"github.com/cuemby/warren/internal/manager/loops/jobs"
 	"github.com/cuemby/warren/internal/manager/loops/replicas"
 	"github.com/cuemby/warren/internal/manager/loops/scheduler"
@@ -14,7 +13,8 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/lifecycle"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cuemby/warren/internal/htpasswd"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/reason"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/reason"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
+	"github.com/cuemby/warren/internal/trust/htpasswd"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

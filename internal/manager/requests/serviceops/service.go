@@ -9,7 +9,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/id"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/planning"
@@ -19,9 +18,10 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
-	"github.com/cuemby/warren/internal/reason"
-	"github.com/cuemby/warren/internal/specs"
-	"github.com/cuemby/warren/internal/traceparent"
+	"github.com/cuemby/warren/internal/model/reason"
+	"github.com/cuemby/warren/internal/model/specs"
+	"github.com/cuemby/warren/internal/model/traceparent"
+	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )

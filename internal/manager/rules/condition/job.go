@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/cuemby/warren/internal/manager/rules/slot"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/cuemby/warren/internal/cron"
 	"github.com/cuemby/warren/internal/manager/rules/progress"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/cron"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -3,7 +3,7 @@ package netconfig
 import (
 	"net/netip"
 
-	"github.com/cuemby/warren/internal/dualstack"
+	"github.com/cuemby/warren/internal/model/dualstack"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -1,7 +1,7 @@
 package netconfig
 
 import (
-	"github.com/cuemby/warren/internal/clusterspec"
+	"github.com/cuemby/warren/internal/model/clusterspec"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -8,10 +8,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	shared "github.com/cuemby/warren/internal/daemon/metrics"
 	"github.com/cuemby/warren/internal/manager/loops/runner"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/consensus"
-	shared "github.com/cuemby/warren/internal/metrics"
 )
 
 // Sources provides the values that are read at each scrape.

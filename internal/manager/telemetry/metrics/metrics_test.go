@@ -13,12 +13,12 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/daemon/metrics/metricstest"
 	"github.com/cuemby/warren/internal/manager/loops/runner"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/consensus"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/manager/telemetry/metrics"
-	"github.com/cuemby/warren/internal/metrics/metricstest"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

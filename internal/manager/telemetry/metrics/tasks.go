@@ -5,10 +5,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/cuemby/warren/internal/lifecycle"
+	shared "github.com/cuemby/warren/internal/daemon/metrics"
 	"github.com/cuemby/warren/internal/manager/state"
-	shared "github.com/cuemby/warren/internal/metrics"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/lifecycle"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

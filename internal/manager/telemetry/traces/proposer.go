@@ -6,10 +6,10 @@ import (
 
 	"go.opentelemetry.io/otel/attribute"
 
-	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/daemon/tracing"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/traceparent"
-	"github.com/cuemby/warren/internal/tracing"
+	"github.com/cuemby/warren/internal/model/lifecycle"
+	"github.com/cuemby/warren/internal/model/traceparent"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -6,11 +6,11 @@ import (
 
 	"go.opentelemetry.io/otel/attribute"
 
-	"github.com/cuemby/warren/internal/lifecycle"
+	"github.com/cuemby/warren/internal/daemon/tracing"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/model/lifecycle"
+	"github.com/cuemby/warren/internal/model/traceparent"
 	"github.com/cuemby/warren/internal/times"
-	"github.com/cuemby/warren/internal/traceparent"
-	"github.com/cuemby/warren/internal/tracing"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

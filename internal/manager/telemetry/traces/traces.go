@@ -9,10 +9,10 @@ import (
 	"connectrpc.com/connect/v2"
 	"go.opentelemetry.io/otel/attribute"
 
+	"github.com/cuemby/warren/internal/daemon/tracing"
 	"github.com/cuemby/warren/internal/manager/dispatch"
 	"github.com/cuemby/warren/internal/manager/transport/forward"
-	"github.com/cuemby/warren/internal/traceparent"
-	"github.com/cuemby/warren/internal/tracing"
+	"github.com/cuemby/warren/internal/model/traceparent"
 )
 
 // Traces records the spans of one manager. It is safe for concurrent use.

@@ -16,11 +16,11 @@ import (
 	sdktest "go.opentelemetry.io/otel/sdk/trace/tracetest"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/daemon/tracing"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/manager/telemetry/traces"
-	"github.com/cuemby/warren/internal/traceparent"
-	"github.com/cuemby/warren/internal/tracing"
+	"github.com/cuemby/warren/internal/model/traceparent"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/pki"
 )
 
 const (

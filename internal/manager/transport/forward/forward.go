@@ -13,11 +13,11 @@ import (
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 
-	"github.com/cuemby/warren/internal/access"
-	"github.com/cuemby/warren/internal/caller"
 	"github.com/cuemby/warren/internal/manager/transport/throttle"
-	"github.com/cuemby/warren/internal/pki"
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/trust/access"
+	"github.com/cuemby/warren/internal/trust/caller"
+	"github.com/cuemby/warren/internal/trust/pki"
 )
 
 const (

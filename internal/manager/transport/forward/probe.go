@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/pki"
 )
 
 const (

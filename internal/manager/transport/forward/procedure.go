@@ -4,7 +4,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/descriptorpb"
 
-	"github.com/cuemby/warren/internal/access"
+	"github.com/cuemby/warren/internal/trust/access"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 

@@ -11,8 +11,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/cuemby/warren/internal/clusterspec"
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/model/clusterspec"
+	"github.com/cuemby/warren/internal/trust/pki"
 )
 
 // Addresses contains the host:port on which a manager listens, and the host:port where other

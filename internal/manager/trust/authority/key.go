@@ -10,7 +10,7 @@ import (
 	"fmt"
 
 	"github.com/cuemby/warren/internal/jointoken"
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

@@ -18,7 +18,7 @@ import (
 	"sync/atomic"
 
 	"github.com/cuemby/warren/internal/id"
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/pki"
 )
 
 const (

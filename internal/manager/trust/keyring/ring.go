@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/trust/authority"
-	"github.com/cuemby/warren/internal/pki"
+	"github.com/cuemby/warren/internal/trust/pki"
 	"github.com/cuemby/warren/internal/unlockkey"
 )
 

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cuemby/warren/internal/registryclient"
+	"github.com/cuemby/warren/internal/registry/registryclient"
 )
 
 const roundTrip = 220 * time.Millisecond

@@ -8,11 +8,11 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/imagetag"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/reason"
-	"github.com/cuemby/warren/internal/registryclient"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/imagetag"
+	"github.com/cuemby/warren/internal/model/reason"
+	"github.com/cuemby/warren/internal/model/specs"
+	"github.com/cuemby/warren/internal/registry/registryclient"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 

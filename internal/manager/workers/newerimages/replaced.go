@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cuemby/warren/internal/imagetag"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/imagetag"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -17,7 +17,7 @@ import (
 	"github.com/wneessen/go-mail"
 
 	"github.com/cuemby/warren/internal/inputlimit"
-	"github.com/cuemby/warren/internal/outbound"
+	"github.com/cuemby/warren/internal/rpc/outbound"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/outbound"
-	"github.com/cuemby/warren/internal/specs"
+	"github.com/cuemby/warren/internal/model/specs"
+	"github.com/cuemby/warren/internal/rpc/outbound"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )

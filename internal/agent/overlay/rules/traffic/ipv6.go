@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/cuemby/warren/internal/dualstack"
+	"github.com/cuemby/warren/internal/model/dualstack"
 )
 
 // The facts for IPv6 follow from the same services and tasks as those for IPv4. The functions in this

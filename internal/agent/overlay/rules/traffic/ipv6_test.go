@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/cuemby/warren/internal/dualstack"
+	"github.com/cuemby/warren/internal/model/dualstack"
 )
 
 func ipv6Node() Node {

@@ -9,7 +9,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/cuemby/warren/internal/dualstack"
+	"github.com/cuemby/warren/internal/model/dualstack"
 )
 
 // Node describes the node for which the rules are computed. The rules work only with these
