@@ -124,7 +124,7 @@ generate: bin/buf $(PAGE)/node_modules ## Generate Go code from proto/, docs/ref
 	@bin/buf generate
 	@bin/buf generate --template buf.gen.reference.yaml
 	@bin/buf generate --template buf.gen.page.yaml
-	@go test -p 1 -count 1 $(PROGRAMS:%=./cmd/%) ./internal/{agent,manager,ingress}/metrics ./internal/ctl/input/compose ./internal/manager/loops ./test/rights \
+	@go test -p 1 -count 1 $(PROGRAMS:%=./cmd/%) ./internal/{agent/telemetry,manager/telemetry,ingress}/metrics ./internal/ctl/input/compose ./internal/manager/loops ./test/rights \
 		-run '^Test(RolesTableInSecurityPage|ReferenceDocumentationUpToDate|MetricsReference|ComposeKeysReferenceUpToDate|ControlLoopTableInArchitecturePage)$$' -update >/dev/null
 
 tools: bin/buf bin/golangci-lint bin/gotestsum bin/nfpm ## Build the tools pinned in tools/go.mod (minutes, once)

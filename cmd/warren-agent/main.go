@@ -17,13 +17,13 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/coreos/go-systemd/v22/daemon"
+	systemd "github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/cuemby/warren/internal/agent"
 	"github.com/cuemby/warren/internal/agent/volumes"
+	"github.com/cuemby/warren/internal/daemon"
 	"github.com/cuemby/warren/internal/daemon/daemonflags"
 	"github.com/cuemby/warren/internal/version"
-	"github.com/cuemby/warren/internal/watchdog"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
@@ -81,14 +81,14 @@ func run(args []string, stdout, stderr io.Writer) int {
 	defer stop()
 	context.AfterFunc(ctx, func() {
 		stop() // a second signal ends the process at once
-		notify(logger, daemon.SdNotifyStopping)
+		notify(logger, systemd.SdNotifyStopping)
 	})
 	config := f.agent(logger)
 	config.Status = func(status string) { notify(logger, "STATUS="+status) }
 	var watching sync.WaitGroup
 	err = agent.Run(ctx, config, func() {
-		notify(logger, daemon.SdNotifyReady)
-		watching.Go(func() { watchdog.Keep(ctx, f.Socket, warrenv1connect.AgentServiceGetAgentProcedure, logger) })
+		notify(logger, systemd.SdNotifyReady)
+		watching.Go(func() { daemon.FeedWatchdog(ctx, f.Socket, warrenv1connect.AgentServiceGetAgentProcedure, logger) })
 	})
 	stop()
 	watching.Wait()
@@ -143,7 +143,7 @@ func tuneMemory() {
 
 // notify reports the agent's state to systemd, if systemd started the agent.
 func notify(logger *slog.Logger, state string) {
-	if _, err := daemon.SdNotify(false, state); err != nil {
+	if _, err := systemd.SdNotify(false, state); err != nil {
 		logger.Warn("cannot notify systemd", "error", err)
 	}
 }

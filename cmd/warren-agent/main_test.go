@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/cuemby/warren/internal/daemon/daemonflags/daemonflagstest"
-	"github.com/cuemby/warren/internal/jointoken"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -43,7 +43,7 @@ func TestAgentFlagOverridesEnvironmentAndFile(t *testing.T) {
 }
 
 func TestAgentRefusesInvalidSettings(t *testing.T) {
-	worker := jointoken.Token{Digest: strings.Repeat("a", 52), Role: warrenv1.Role_ROLE_AGENT, Secret: make([]byte, jointoken.SecretBytes)}
+	worker := tokens.Join{Digest: strings.Repeat("a", 52), Role: warrenv1.Role_ROLE_AGENT, Secret: make([]byte, tokens.JoinSecretBytes)}
 	manager := worker
 	manager.Role = warrenv1.Role_ROLE_MANAGER
 	for name, c := range map[string]struct {

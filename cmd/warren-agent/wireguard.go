@@ -12,7 +12,7 @@ import (
 	"syscall"
 
 	"github.com/coreos/go-systemd/v22/activation"
-	"github.com/coreos/go-systemd/v22/daemon"
+	systemd "github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/cuemby/warren/internal/agent/overlay/wireguard"
 	"github.com/cuemby/warren/internal/daemon/daemonflags"
@@ -69,7 +69,7 @@ func serveWireguard(ctx context.Context, socket string, logger *slog.Logger) err
 	if err != nil {
 		return err
 	}
-	notify(logger, daemon.SdNotifyReady)
+	notify(logger, systemd.SdNotifyReady)
 	return wireguard.Serve(ctx, l, logger)
 }
 

@@ -14,11 +14,11 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/coreos/go-systemd/v22/daemon"
+	systemd "github.com/coreos/go-systemd/v22/daemon"
 	_ "golang.org/x/crypto/x509roots/fallback" // to verify ACME servers on machines without root certificates
 
+	"github.com/cuemby/warren/internal/daemon"
 	"github.com/cuemby/warren/internal/daemon/daemonflags"
-	"github.com/cuemby/warren/internal/gcpacer"
 	"github.com/cuemby/warren/internal/ingress"
 	"github.com/cuemby/warren/internal/version"
 )
@@ -58,9 +58,9 @@ func run(args []string, stdout, stderr io.Writer) int {
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	reload := make(chan os.Signal, 1)
 	signal.Notify(reload, syscall.SIGHUP)
-	finishStart := gcpacer.Start()
+	finishStart := daemon.PaceGC()
 	ready := func() {
-		notify(logger, daemon.SdNotifyReady)
+		notify(logger, systemd.SdNotifyReady)
 		finishStart()
 	}
 	if err := ingress.Run(ctx, f.ingress(logger, reload), ready); err != nil {
@@ -79,7 +79,7 @@ func misused(stderr io.Writer, err error) int {
 
 // notify reports the state of the process to systemd, if systemd started it.
 func notify(logger *slog.Logger, state string) {
-	if _, err := daemon.SdNotify(false, state); err != nil {
+	if _, err := systemd.SdNotify(false, state); err != nil {
 		logger.Warn("cannot notify systemd", "error", err)
 	}
 }

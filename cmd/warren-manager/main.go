@@ -14,13 +14,12 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/coreos/go-systemd/v22/daemon"
+	systemd "github.com/coreos/go-systemd/v22/daemon"
 
+	"github.com/cuemby/warren/internal/daemon"
 	"github.com/cuemby/warren/internal/daemon/daemonflags"
-	"github.com/cuemby/warren/internal/gcpacer"
 	"github.com/cuemby/warren/internal/manager"
 	"github.com/cuemby/warren/internal/version"
-	"github.com/cuemby/warren/internal/watchdog"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
@@ -62,7 +61,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 		return exitDone
 	}
 
-	finishStart := gcpacer.Start() // the start needs much memory to compile the validation rules of the API
+	finishStart := daemon.PaceGC() // the start needs much memory to compile the validation rules of the API
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
@@ -106,7 +105,7 @@ func watch(ctx context.Context, socket string, logger *slog.Logger) <-chan struc
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		watchdog.Keep(ctx, socket, warrenv1connect.ManagerServiceGetManagerProcedure, logger)
+		daemon.FeedWatchdog(ctx, socket, warrenv1connect.ManagerServiceGetManagerProcedure, logger)
 	}()
 	return done
 }
@@ -114,11 +113,11 @@ func watch(ctx context.Context, socket string, logger *slog.Logger) <-chan struc
 // notify reports the manager's status to systemd, if systemd started the manager. The first status
 // also reports that the manager is ready, because the manager then accepts calls.
 func notify(ctx context.Context, logger *slog.Logger, status string) {
-	message := daemon.SdNotifyReady
+	message := systemd.SdNotifyReady
 	if ctx.Err() != nil {
-		message = daemon.SdNotifyStopping
+		message = systemd.SdNotifyStopping
 	}
-	if _, err := daemon.SdNotify(false, message+"\nSTATUS="+status); err != nil {
+	if _, err := systemd.SdNotify(false, message+"\nSTATUS="+status); err != nil {
 		logger.Warn("cannot notify systemd", "error", err)
 	}
 }

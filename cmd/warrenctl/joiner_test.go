@@ -18,7 +18,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/jointoken"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -88,13 +88,13 @@ func (j *joiner) GetJoinToken(_ context.Context, req *warrenv1.GetJoinTokenReque
 	if req.GetRotate() {
 		j.rotations++
 	}
-	secret := make([]byte, jointoken.SecretBytes)
+	secret := make([]byte, tokens.JoinSecretBytes)
 	secret[0] = j.rotations << 3
 	end := time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)
 	if ttl := req.GetTtl(); ttl != nil {
 		end = time.Now().Add(ttl.AsDuration())
 	}
-	token := jointoken.Token{Digest: strings.Repeat("a", 52), Role: req.GetRole(), Secret: secret}
+	token := tokens.Join{Digest: strings.Repeat("a", 52), Role: req.GetRole(), Secret: secret}
 	return &warrenv1.GetJoinTokenResponse{
 		Token: token.String(), ExpiresAt: timestamppb.New(end), Managers: []string{"10.0.0.5:7420", "10.0.0.6:7420"},
 	}, nil
@@ -102,8 +102,8 @@ func (j *joiner) GetJoinToken(_ context.Context, req *warrenv1.GetJoinTokenReque
 
 // CreateJoinToken implements warrenv1connect.MembershipServiceHandler.
 func (j *joiner) CreateJoinToken(_ context.Context, req *warrenv1.CreateJoinTokenRequest) (*warrenv1.CreateJoinTokenResponse, error) {
-	secret := bytes.Repeat([]byte{1}, jointoken.SecretBytes)
-	token := jointoken.Token{Digest: strings.Repeat("a", 52), Role: req.GetRole(), Secret: secret}
+	secret := bytes.Repeat([]byte{1}, tokens.JoinSecretBytes)
+	token := tokens.Join{Digest: strings.Repeat("a", 52), Role: req.GetRole(), Secret: secret}
 	return &warrenv1.CreateJoinTokenResponse{Token: token.String(), ExpiresAt: timestamppb.Now(), Managers: []string{"10.0.0.5:7420"}}, nil
 }
 

@@ -38,10 +38,10 @@ import (
 	"github.com/cuemby/warren/internal/agent/telemetry/usage"
 	"github.com/cuemby/warren/internal/agent/volumes"
 	"github.com/cuemby/warren/internal/agent/volumes/transfer"
+	"github.com/cuemby/warren/internal/daemon"
 	"github.com/cuemby/warren/internal/daemon/dataformat"
 	scrape "github.com/cuemby/warren/internal/daemon/metrics"
 	"github.com/cuemby/warren/internal/trust/pki"
-	"github.com/cuemby/warren/internal/unixsocket"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -226,7 +226,7 @@ func (a *agent) openMachine(ctx context.Context) error {
 		return err
 	}
 	a.opened.add(a.network.Close)
-	if a.socket, err = unixsocket.Listen(ctx, a.Socket, "warren-agent"); err != nil {
+	if a.socket, err = daemon.ListenUnix(ctx, a.Socket, "warren-agent"); err != nil {
 		return err
 	}
 	a.opened.add(closeServed(a.socket))
@@ -261,7 +261,7 @@ func (a *agent) openIngress(ctx context.Context) error {
 	if a.IngressSocket == "" {
 		return nil
 	}
-	a.web, err = unixsocket.ListenFor(ctx, unixsocket.Options{
+	a.web, err = daemon.ListenUnixFor(ctx, daemon.SocketOptions{
 		Path: a.IngressSocket, Group: ingresslink.Group, Daemon: "warren-agent", Flag: "--ingress-socket",
 	})
 	if err != nil && a.IngressOptional {

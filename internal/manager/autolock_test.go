@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/manager/trust/keyring"
-	"github.com/cuemby/warren/internal/unlockkey"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -78,7 +78,7 @@ func opens(t testing.TB, dir, key string) error {
 		}
 		return err
 	}
-	parsed, err := unlockkey.Parse(key)
+	parsed, err := tokens.ParseUnlockKey(key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func TestManagerUnlockAfterRestart(t *testing.T) {
 		}
 	}
 	began := time.Now()
-	if err := r.unlock(t.Context(), unlockkey.New().Text()); connect.CodeOf(err) != connect.CodePermissionDenied {
+	if err := r.unlock(t.Context(), tokens.NewUnlockKey().Text()); connect.CodeOf(err) != connect.CodePermissionDenied {
 		t.Errorf("a wrong key: %v", err)
 	}
 	// The manager accepts no key for a second after the wrong one.

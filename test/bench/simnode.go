@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/agent/cluster/session"
-	"github.com/cuemby/warren/internal/jointoken"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/trust/pki"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -48,7 +48,7 @@ func (c *cluster) join(ctx context.Context, hostname string) (*node, error) {
 	if err != nil {
 		return nil, err
 	}
-	token, err := jointoken.Parse(text.GetToken())
+	token, err := tokens.ParseJoin(text.GetToken())
 	if err != nil {
 		return nil, err
 	}

@@ -15,8 +15,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/cuemby/warren/internal/imagetoken"
 	"github.com/cuemby/warren/internal/trust/pki"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/test/identityprovider"
 	"github.com/cuemby/warren/test/simcluster"
@@ -103,7 +103,7 @@ func newWorld(t *testing.T) *world {
 		readOnly := rank == "read" || rank == "viewer"
 		return &caller{name: "task of " + service, rank: rank, only: docker, client: node, task: w.taskOf(service), readOnly: readOnly}
 	}
-	password := must(imagetoken.New(certificate, time.Now().Add(time.Hour)))
+	password := must(tokens.NewImageToken(certificate, time.Now().Add(time.Hour)))
 	w.callers = []*caller{
 		{name: "anonymous", rank: "anonymous", client: anonymous}, removed, {name: "node", rank: "node", client: node},
 		task("no-socket", noRank), task("socket-node", noRank), task("by-person", noRank),

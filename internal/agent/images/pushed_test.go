@@ -167,7 +167,7 @@ func TestNewConnectionReplacesSilentUpload(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	go func() { // as package pushes does
+	go func() { // as package uploads does
 		<-ctx.Done()
 		_ = first.Close()
 	}()

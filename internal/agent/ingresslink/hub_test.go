@@ -22,8 +22,8 @@ import (
 	"github.com/cuemby/warren/internal/agent/logs"
 	"github.com/cuemby/warren/internal/agent/overlay/catalog"
 	"github.com/cuemby/warren/internal/agent/tasks/secrets"
+	"github.com/cuemby/warren/internal/daemon"
 	"github.com/cuemby/warren/internal/rpc"
-	"github.com/cuemby/warren/internal/unixsocket"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -64,7 +64,7 @@ func newNode(t *testing.T, dir string) *node {
 func (n *node) run(t *testing.T) warrenv1connect.IngressServiceClient {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "i.sock")
-	l, err := unixsocket.ListenFor(t.Context(), unixsocket.Options{Path: path, Group: Group})
+	l, err := daemon.ListenUnixFor(t.Context(), daemon.SocketOptions{Path: path, Group: Group})
 	if err != nil {
 		t.Fatal(err)
 	}

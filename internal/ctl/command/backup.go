@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/cuemby/warren/internal/archives/backupfile"
-	"github.com/cuemby/warren/internal/ctl/backups"
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/view"
@@ -60,11 +59,11 @@ func (c *BackupSave) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	var w *backups.Writer
+	var w *backupfile.Writer
 	if toStdout {
-		w, err = backups.Stream(s.Out, passphrase)
+		w, err = backupfile.Stream(s.Out, passphrase)
 	} else {
-		w, err = backups.Create(c.File, c.Force, passphrase)
+		w, err = backupfile.Create(c.File, c.Force, passphrase)
 	}
 	if err != nil {
 		return err
@@ -179,8 +178,8 @@ func openBackup(s *Session, path string) (io.ReadCloser, int64, error) {
 }
 
 // check reads a backup to its end and verifies it.
-func (p passphraseFile) check(ctx context.Context, s *Session, from io.Reader) (*backupfile.Contents, *backups.Reader, error) {
-	r, err := backups.Open(from, func() (string, error) { return p.ask(ctx, s) })
+func (p passphraseFile) check(ctx context.Context, s *Session, from io.Reader) (*backupfile.Contents, *backupfile.Reader, error) {
+	r, err := backupfile.Open(from, func() (string, error) { return p.ask(ctx, s) })
 	if err != nil {
 		return nil, nil, err
 	}
@@ -212,7 +211,7 @@ func (c *ClusterRestore) Run(ctx context.Context, s *Session) error {
 		return err
 	}
 	defer in.Close()
-	r, err := backups.Open(in, func() (string, error) { return c.ask(ctx, s) })
+	r, err := backupfile.Open(in, func() (string, error) { return c.ask(ctx, s) })
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.File, err)
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/view"
-	"github.com/cuemby/warren/internal/imagetoken"
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -161,7 +161,7 @@ func (c *ImageToken) Run(s *Session) error {
 		return err
 	}
 	until := s.Now().Add(c.For)
-	token, err := imagetoken.New(user.Credentials, until)
+	token, err := tokens.NewImageToken(user.Credentials, until)
 	if err != nil {
 		return err
 	}

@@ -19,9 +19,9 @@ import (
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/machines"
 	"github.com/cuemby/warren/internal/ctl/output"
-	"github.com/cuemby/warren/internal/jointoken"
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/trust/pki"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -111,7 +111,7 @@ func (c *ClusterJoin) Run(ctx context.Context, s *Session) error {
 }
 
 // token reads the token from the source that the flags name. Its errors never contain the token.
-func (c *ClusterJoin) token(stdin io.Reader) (jointoken.Token, error) {
+func (c *ClusterJoin) token(stdin io.Reader) (tokens.Join, error) {
 	var text []byte
 	var err error
 	switch {
@@ -124,18 +124,18 @@ func (c *ClusterJoin) token(stdin io.Reader) (jointoken.Token, error) {
 	case c.Token == "-":
 		text, err = io.ReadAll(io.LimitReader(stdin, maxTokenBytes))
 	case c.Token == "":
-		return jointoken.Token{}, failure.Usagef("no join token: give --token, --token-file or WARREN_JOIN_TOKEN; `warrenctl cluster join-token worker` on a manager prints the whole command")
+		return tokens.Join{}, failure.Usagef("no join token: give --token, --token-file or WARREN_JOIN_TOKEN; `warrenctl cluster join-token worker` on a manager prints the whole command")
 	default:
 		text = []byte(c.Token)
 	}
 	if err != nil {
-		return jointoken.Token{}, failure.Usagef("read the join token: %w", err)
+		return tokens.Join{}, failure.Usagef("read the join token: %w", err)
 	}
-	token, err := jointoken.Parse(texts.Decode(text))
+	token, err := tokens.ParseJoin(texts.Decode(text))
 	return token, failure.AsUsage(err)
 }
 
-func (c *ClusterJoin) worker(ctx context.Context, s *Session, token jointoken.Token) error {
+func (c *ClusterJoin) worker(ctx context.Context, s *Session, token tokens.Join) error {
 	agent := c.agent()
 	before, err := agent.GetAgent(ctx, &warrenv1.GetAgentRequest{})
 	if err != nil {
@@ -181,7 +181,7 @@ func (c *ClusterJoin) attend(ctx context.Context, s *Session, agent warrenv1conn
 	}
 }
 
-func (c *ClusterJoin) manager(ctx context.Context, s *Session, token jointoken.Token) error {
+func (c *ClusterJoin) manager(ctx context.Context, s *Session, token tokens.Join) error {
 	s.Err.Printf("This machine's manager is joining through %s and copies the cluster's state …", strings.Join(c.Managers, ", "))
 	joined, err := s.Managers.JoinManager(ctx, &warrenv1.JoinManagerRequest{
 		Token: token.String(), Managers: c.Managers, AdvertiseAddr: c.AdvertiseAddr, ListenAddr: c.ListenAddr,
@@ -194,7 +194,7 @@ func (c *ClusterJoin) manager(ctx context.Context, s *Session, token jointoken.T
 
 // both lets the manager join, and then the agent, with a token of this manager. It continues if an
 // earlier run has stopped between the two.
-func (c *ClusterJoin) both(ctx context.Context, s *Session, token jointoken.Token) error {
+func (c *ClusterJoin) both(ctx context.Context, s *Session, token tokens.Join) error {
 	now, err := s.Managers.GetManager(ctx, &warrenv1.GetManagerRequest{})
 	if err != nil {
 		return err
@@ -208,7 +208,7 @@ func (c *ClusterJoin) both(ctx context.Context, s *Session, token jointoken.Toke
 	if err != nil {
 		return fmt.Errorf("the manager has joined, but not the agent: %w", err)
 	}
-	workers, err := jointoken.Parse(res.GetToken())
+	workers, err := tokens.ParseJoin(res.GetToken())
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/texts"
-	"github.com/cuemby/warren/internal/unlockkey"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -30,7 +30,7 @@ func (c *ClusterUnlock) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	key, err := unlockkey.Parse(texts.Decode([]byte(text)))
+	key, err := tokens.ParseUnlockKey(texts.Decode([]byte(text)))
 	if err != nil {
 		return failure.AsUsage(err)
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/ctl/backups"
+	"github.com/cuemby/warren/internal/archives/backupfile"
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/progress"
@@ -57,11 +57,11 @@ func (c *VolumeBackup) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	var w *backups.Writer
+	var w *backupfile.Writer
 	if toStdout {
-		w, err = backups.Stream(s.Out, passphrase)
+		w, err = backupfile.Stream(s.Out, passphrase)
 	} else {
-		w, err = backups.Create(c.File, c.Force, passphrase)
+		w, err = backupfile.Create(c.File, c.Force, passphrase)
 	}
 	if err != nil {
 		return err
@@ -158,7 +158,7 @@ func (c *VolumeRestore) Run(ctx context.Context, s *Session) error {
 		return err
 	}
 	defer in.Close()
-	r, err := backups.Open(in, func() (string, error) { return c.ask(ctx, s) })
+	r, err := backupfile.Open(in, func() (string, error) { return c.ask(ctx, s) })
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.File, err)
 	}

@@ -15,13 +15,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/ctl/client/failure"
-	"github.com/cuemby/warren/internal/templatelimit"
+	"github.com/cuemby/warren/internal/inputlimit"
 )
 
 // functions returns the functions that templates can call in addition to Go's own, for one execution.
 // They are the same as in Docker.
 func functions() template.FuncMap {
-	work := &templatelimit.Work{Left: templatelimit.MaxWork, TooLarge: templatelimit.ErrTooMuchWork}
+	work := &inputlimit.TemplateWork{Left: inputlimit.MaxTemplateWork, TooLarge: inputlimit.ErrTooMuchWork}
 	all := work.Functions()
 	maps.Copy(all, template.FuncMap{
 		"json": func(value any) (string, error) {
@@ -72,8 +72,8 @@ func parse(format string) (*template.Template, error) {
 
 // execute executes a template and writes one line to w.
 func execute(t *template.Template, w io.Writer, data any) error {
-	// The result can be a whole object in JSON, which is larger than templatelimit.MaxResult.
-	line := templatelimit.Text{Limit: templatelimit.MaxWork, TooLarge: templatelimit.ErrTooMuchWork}
+	// The result can be a whole object in JSON, which is larger than inputlimit.MaxTemplateResult.
+	line := inputlimit.TemplateText{Limit: inputlimit.MaxTemplateWork, TooLarge: inputlimit.ErrTooMuchWork}
 	if err := t.Funcs(functions()).Execute(&line, data); err != nil {
 		// Go's error names internal Go types, so replace it.
 		unknown := regexp.MustCompile(`can't evaluate field (\w+) in type|map has no entry for key "(\w+)"`).FindStringSubmatch(err.Error())

@@ -28,7 +28,7 @@ import (
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/trust/access"
 	"github.com/cuemby/warren/internal/trust/caller"
-	"github.com/cuemby/warren/internal/unlockkey"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -124,12 +124,12 @@ func TestGetUnlockKeyFailsWithoutAutolock(t *testing.T) {
 	}})
 	clusters := warrenv1connect.NewClusterServiceClient(rpc.NewClient(server.Client(), server.URL))
 	trust := warrenv1connect.NewTrustServiceClient(rpc.NewClient(server.Client(), server.URL))
-	get := func(rotate bool) (unlockkey.Key, error) {
+	get := func(rotate bool) (tokens.UnlockKey, error) {
 		res, err := trust.GetUnlockKey(t.Context(), &warrenv1.GetUnlockKeyRequest{Rotate: rotate})
 		if err != nil {
-			return unlockkey.Key{}, err
+			return tokens.UnlockKey{}, err
 		}
-		return unlockkey.Parse(res.GetKey())
+		return tokens.ParseUnlockKey(res.GetKey())
 	}
 	update := func(on bool) {
 		t.Helper()
@@ -166,12 +166,12 @@ func TestGetUnlockKeyFailsWithoutAutolock(t *testing.T) {
 
 // lock is a mock of a locked key ring that accepts only one unlock key.
 type lock struct {
-	key    unlockkey.Key
+	key    tokens.UnlockKey
 	opened bool
 	early  bool
 }
 
-func (l *lock) Unlock(k unlockkey.Key) error {
+func (l *lock) Unlock(k tokens.UnlockKey) error {
 	switch {
 	case l.opened:
 		return keyring.ErrNotLocked
@@ -185,7 +185,7 @@ func (l *lock) Unlock(k unlockkey.Key) error {
 }
 
 func TestLockedManagerRefusesMostCalls(t *testing.T) {
-	l := &lock{key: unlockkey.New()}
+	l := &lock{key: tokens.NewUnlockKey()}
 	var audit bytes.Buffer
 	gate, err := NewLock(LockOptions{
 		AuditFile: &audit,
@@ -245,7 +245,7 @@ func TestLockedManagerRefusesMostCalls(t *testing.T) {
 	if err := give("sesame"); connect.CodeOf(err) != connect.CodeInvalidArgument || strings.Contains(err.Error(), "sesame") {
 		t.Errorf("a malformed key: %v", err)
 	}
-	if err := give(unlockkey.New().Text()); connect.CodeOf(err) != connect.CodePermissionDenied {
+	if err := give(tokens.NewUnlockKey().Text()); connect.CodeOf(err) != connect.CodePermissionDenied {
 		t.Errorf("a wrong key: %v", err)
 	}
 	if err := give(l.key.Text()); err != nil {

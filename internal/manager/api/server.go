@@ -19,6 +19,7 @@ import (
 	"connectrpc.com/grpcreflect/v2"
 	"connectrpc.com/validate"
 
+	"github.com/cuemby/warren/internal/daemon"
 	"github.com/cuemby/warren/internal/manager/api/audit"
 	"github.com/cuemby/warren/internal/manager/api/dashboard"
 	"github.com/cuemby/warren/internal/manager/api/dockerapi"
@@ -46,7 +47,6 @@ import (
 	"github.com/cuemby/warren/internal/manager/transport/forward"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/manager/workers/newerimages"
-	"github.com/cuemby/warren/internal/profiles"
 	"github.com/cuemby/warren/internal/trust/access"
 	"github.com/cuemby/warren/internal/trust/caller"
 	"github.com/cuemby/warren/internal/trust/pki"
@@ -208,7 +208,7 @@ func identify(credentials *pki.Holder) func(http.Handler) http.Handler {
 // serveProfiles also serves Go's performance profiles, but only on the unix socket, the only
 // listener without TLS.
 func serveProfiles(next http.Handler) http.Handler {
-	local := profiles.With(next)
+	local := daemon.WithProfiles(next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.TLS == nil {
 			local.ServeHTTP(w, r)

@@ -9,7 +9,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/manager/trust/keyring"
 	"github.com/cuemby/warren/internal/rpc"
-	"github.com/cuemby/warren/internal/unlockkey"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -28,18 +28,18 @@ func (h *trustService) GetUnlockKey(ctx context.Context, req *warrenv1.GetUnlock
 // Locker accepts the unlock key. *keyring.Ring implements it.
 type Locker interface {
 	// Unlock fails with keyring.ErrNotLocked, keyring.ErrWrongKey or keyring.ErrEarly.
-	Unlock(k unlockkey.Key) error
+	Unlock(k tokens.UnlockKey) error
 }
 
 // unlock unlocks l with the key in the request. If this fails, the returned error has the Connect
 // code that fits the reason.
 func unlock(l Locker, req *warrenv1.UnlockManagerRequest) error {
-	key, err := unlockkey.Parse(req.GetKey())
+	key, err := tokens.ParseUnlockKey(req.GetKey())
 	if err == nil {
 		err = l.Unlock(key)
 	}
 	switch {
-	case errors.Is(err, unlockkey.ErrMalformed):
+	case errors.Is(err, tokens.ErrNoUnlockKey):
 		return rpc.NewError(connect.CodeInvalidArgument, err)
 	case errors.Is(err, keyring.ErrNotLocked):
 		return rpc.NewError(connect.CodeFailedPrecondition, err)

@@ -28,7 +28,7 @@ import (
 
 const sessionBroken = "the connection to its agent was lost"
 
-// sendersAtOnce is how many sessions begin to send at a time: see package turns.
+// sendersAtOnce is how many sessions begin to send at a time: see package throttle.
 const sendersAtOnce = 32
 
 // leadership is one period in which this manager is the leader, with its sessions. A node has at

@@ -9,7 +9,7 @@ import (
 	"text/template"
 	"text/template/parse"
 
-	"github.com/cuemby/warren/internal/templatelimit"
+	"github.com/cuemby/warren/internal/inputlimit"
 )
 
 const (
@@ -39,7 +39,7 @@ func (i Info) Expand(text string) (string, error) {
 	if err := finite(parsed.Root); err != nil {
 		return "", err
 	}
-	result := templatelimit.Text{Limit: longestExpansion, TooLarge: errTooLong}
+	result := inputlimit.TemplateText{Limit: longestExpansion, TooLarge: errTooLong}
 	err = parsed.Execute(&result, i)
 	return result.String(), err
 }
@@ -82,7 +82,7 @@ func finite(node parse.Node) error {
 
 // functions returns the functions of Docker's templates (daemon/logger/templates), for one execution.
 func functions() template.FuncMap {
-	work := &templatelimit.Work{Left: mostWork, TooLarge: errTooMuchWork}
+	work := &inputlimit.TemplateWork{Left: mostWork, TooLarge: errTooMuchWork}
 	all := work.Functions()
 	maps.Copy(all, template.FuncMap{
 		"json": func(value any) (string, error) {

@@ -11,7 +11,7 @@ import (
 	"text/template"
 	"text/template/parse"
 
-	"github.com/cuemby/warren/internal/templatelimit"
+	"github.com/cuemby/warren/internal/inputlimit"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -285,19 +285,19 @@ func (t *Template) Execute(names Names, call func(function, argument string) (st
 		at[parts[len(parts)-1]] = value
 	}
 	values["Service"].(map[string]any)["Labels"] = names.ServiceLabels
-	result := templatelimit.Text{Limit: templatelimit.MaxResult, TooLarge: errTooLarge}
+	result := inputlimit.TemplateText{Limit: inputlimit.MaxTemplateResult, TooLarge: errTooLarge}
 	if err := t.parsed.Funcs(templateFunctions(call)).Execute(&result, values); err != nil {
 		return "", t.explain(err)
 	}
 	return result.String(), nil
 }
 
-var errTooLarge = fmt.Errorf("the result is too large: the limit is %d MiB", templatelimit.MaxResult>>20)
+var errTooLarge = fmt.Errorf("the result is too large: the limit is %d MiB", inputlimit.MaxTemplateResult>>20)
 
 // templateFunctions returns the functions of templates that text/template does not have, or whose
 // results it does not limit.
 func templateFunctions(call func(function, argument string) (string, error)) template.FuncMap {
-	work := &templatelimit.Work{Left: templatelimit.MaxWork, TooLarge: templatelimit.ErrTooMuchWork}
+	work := &inputlimit.TemplateWork{Left: inputlimit.MaxTemplateWork, TooLarge: inputlimit.ErrTooMuchWork}
 	lookup := func(function string) any {
 		return func(argument string) (string, error) {
 			value, err := call(function, argument)

@@ -17,7 +17,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 
-	"github.com/cuemby/warren/internal/profiles"
+	"github.com/cuemby/warren/internal/daemon"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/trust/access"
 	"github.com/cuemby/warren/internal/trust/caller"
@@ -82,7 +82,7 @@ func NewHandler(node Node, logger *slog.Logger) http.Handler {
 	server := connect.NewServer(authorize(access.NewRules(), logger), validateRequests)
 	warrenv1connect.RegisterAgentServiceHandler(server, service{node})
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxRequestBytes))
-	return caller.Identify(pki.NewHolder(nil), profiles.With(mux))
+	return caller.Identify(pki.NewHolder(nil), daemon.WithProfiles(mux))
 }
 
 // authorize returns an interceptor that refuses callers without permission, and adds a code to

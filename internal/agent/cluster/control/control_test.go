@@ -15,8 +15,8 @@ import (
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/cuemby/warren/internal/daemon"
 	"github.com/cuemby/warren/internal/rpc"
-	"github.com/cuemby/warren/internal/unixsocket"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -42,7 +42,7 @@ func (n *fakeNode) Describe() *warrenv1.GetAgentResponse {
 func serve(t *testing.T, node Node) warrenv1connect.AgentServiceClient {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "a.sock")
-	l, err := unixsocket.Listen(t.Context(), path, "warren-agent")
+	l, err := daemon.ListenUnix(t.Context(), path, "warren-agent")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,15 +12,15 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/cuemby/warren/internal/jointoken"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/trust/pki"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // ParseToken parses a join token for an agent. Its errors never contain the token.
-func ParseToken(text string) (jointoken.Token, error) {
-	token, err := jointoken.Parse(text)
+func ParseToken(text string) (tokens.Join, error) {
+	token, err := tokens.ParseJoin(text)
 	if err == nil && token.Role != warrenv1.Role_ROLE_AGENT {
 		err = errors.New("this join token is for managers, not for agents: use the token that `warrenctl cluster join-token worker` prints, " +
 			"or give this token to the machine's warren-manager")
@@ -82,7 +82,7 @@ func (m *Membership) Join(ctx context.Context, text string, managers []string) (
 
 // checkSameCluster returns an error unless the token belongs to the cluster of which this machine
 // is a member.
-func checkSameCluster(mine *pki.Credentials, token jointoken.Token) error {
+func checkSameCluster(mine *pki.Credentials, token tokens.Join) error {
 	for _, root := range mine.Roots() {
 		if pki.Digest(root) == token.Digest {
 			return nil
@@ -109,7 +109,7 @@ func (m *Membership) joiningKey() (*ecdsa.PrivateKey, error) {
 
 // requestCertificate sends the join token to one manager, and returns the manager's answer with the
 // certificate.
-func requestCertificate(ctx context.Context, manager string, token jointoken.Token, key *ecdsa.PrivateKey) (*warrenv1.JoinResponse, error) {
+func requestCertificate(ctx context.Context, manager string, token tokens.Join, key *ecdsa.PrivateKey) (*warrenv1.JoinResponse, error) {
 	request, err := pki.NewRequest(key, time.Now())
 	if err != nil {
 		return nil, err
@@ -126,7 +126,7 @@ func requestCertificate(ctx context.Context, manager string, token jointoken.Tok
 }
 
 // accept stores a manager's answer, which makes this machine a member.
-func (m *Membership) accept(key *ecdsa.PrivateKey, token jointoken.Token, answer *warrenv1.JoinResponse, manager string) (*pki.Credentials, error) {
+func (m *Membership) accept(key *ecdsa.PrivateKey, token tokens.Join, answer *warrenv1.JoinResponse, manager string) (*pki.Credentials, error) {
 	mine, err := pki.New(key, answer.GetCertificate(), answer.GetRoots(), answer.GetBridge())
 	if err == nil {
 		err = checkIdentity(mine, key)

@@ -14,10 +14,10 @@ import (
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 
-	"github.com/cuemby/warren/internal/jointoken"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/trust/caller"
 	"github.com/cuemby/warren/internal/trust/pki"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -120,7 +120,7 @@ func (m *fakeManager) serve(t *testing.T, credentials *pki.Holder) string {
 
 // token returns the cluster's join token for a role.
 func (m *fakeManager) token(role warrenv1.Role) string {
-	return jointoken.Token{Digest: pki.Digest(m.ca.Certificate), Role: role, Secret: make([]byte, jointoken.SecretBytes)}.String()
+	return tokens.Join{Digest: pki.Digest(m.ca.Certificate), Role: role, Secret: make([]byte, tokens.JoinSecretBytes)}.String()
 }
 
 func (m *fakeManager) worker() string { return m.token(warrenv1.Role_ROLE_AGENT) }

@@ -53,7 +53,7 @@ func newConnection(manager string, config *tls.Config, patience time.Duration) *
 		HTTP2: &http.HTTP2Config{
 			SendPingTimeout: pingAfter, PingTimeout: pingAfter,
 			// Larger than receiveWindow and one message, so that the manager's messages never wait
-			// in the manager's HTTP/2 server: see package allowance.
+			// in the manager's HTTP/2 server: see package flowcontrol.
 			MaxReceiveBufferPerStream: 2*receiveWindow + headBytes,
 		},
 	}

@@ -16,7 +16,7 @@ import (
 	"golang.zx2c4.com/wireguard/conn"
 	"golang.zx2c4.com/wireguard/device"
 
-	"github.com/cuemby/warren/internal/unixsocket"
+	"github.com/cuemby/warren/internal/daemon"
 )
 
 // An agent begins a connection to the process of a userspace device with a request of one line, and
@@ -68,7 +68,7 @@ func namespace() (string, error) {
 // Listen listens on a socket that only root can use. The systemd unit warren-wireguard.socket
 // creates the same kind of socket.
 func Listen(ctx context.Context, socket string) (net.Listener, error) {
-	l, err := unixsocket.Listen(ctx, socket, "warren-agent wireguard")
+	l, err := daemon.ListenUnix(ctx, socket, "warren-agent wireguard")
 	if err != nil {
 		return nil, err
 	}

@@ -21,7 +21,6 @@ import (
 	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/model/logdriver"
 	"github.com/cuemby/warren/internal/model/specs"
-	"github.com/cuemby/warren/internal/templatelimit"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -271,13 +270,13 @@ func (s *Store) write(a *warrenv1.Assignment) (files workload.Secrets, missing s
 		inserted := 0
 		files.Log = options.Fill(func(p logdriver.Placeholder) string {
 			value := values[specs.LogSecret(a.GetSpec(), p)]
-			if inserted += len(value); inserted > templatelimit.MaxResult {
+			if inserted += len(value); inserted > inputlimit.MaxTemplateResult {
 				return ""
 			}
 			return string(value)
 		})
-		if inserted > templatelimit.MaxResult {
-			return workload.Secrets{}, "", inputlimit.TooLarge("the sum of the secrets and configs in the log options", templatelimit.MaxResult)
+		if inserted > inputlimit.MaxTemplateResult {
+			return workload.Secrets{}, "", inputlimit.TooLarge("the sum of the secrets and configs in the log options", inputlimit.MaxTemplateResult)
 		}
 	}
 	return files, "", nil

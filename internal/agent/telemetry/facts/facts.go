@@ -22,7 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cuemby/warren/internal/agent/workload"
-	"github.com/cuemby/warren/internal/machineid"
+	"github.com/cuemby/warren/internal/daemon"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -147,7 +147,7 @@ func (m *Machine) Collect(ctx context.Context) *warrenv1.NodeFacts {
 		RuncVersion:       engine.RuncVersion,
 		Addresses:         addresses,
 		EngineLabels:      maps.Clone(m.Labels),
-		MachineId:         machineid.Digest(),
+		MachineId:         daemon.MachineID(),
 		IngressVersion:    m.Ingress(),
 
 		OverdueCertificates: m.Overdue(),

@@ -26,9 +26,9 @@ const (
 )
 
 var (
-	// tokens matches the secrets that Warren creates: join tokens and unlock keys.
-	tokens = regexp.MustCompile(`WRN(TKN|KEY)-1-[A-Za-z0-9-]+`)
-	pem    = regexp.MustCompile(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*PRIVATE KEY-----|$)`)
+	// ownSecrets matches the secrets that Warren creates: join tokens and unlock keys.
+	ownSecrets = regexp.MustCompile(`WRN(TKN|KEY)-1-[A-Za-z0-9-]+`)
+	pem        = regexp.MustCompile(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*PRIVATE KEY-----|$)`)
 	// hashes matches the hashes of passwords, as in crypt(5) and in the files of htpasswd. In
 	// Compose files, each $ is doubled.
 	hashes = regexp.MustCompile(`\$+(?:[1567y]|2[abxy]|apr1|argon2[a-z]*|scrypt|pbkdf2[a-z0-9-]*)\$+[./A-Za-z0-9$=+_-]{8,}(?:,[a-z]=[./A-Za-z0-9$=+_-]+)*|\{S?SHA[0-9]*\}[A-Za-z0-9+/=]{8,}`)
@@ -97,7 +97,7 @@ func (r *Redactor) learnValue(value string) {
 // Text removes from a text all known secrets and everything that looks like a secret.
 func (r *Redactor) Text(text string) string {
 	text = pem.ReplaceAllString(text, Redacted)
-	text = tokens.ReplaceAllString(text, Redacted)
+	text = ownSecrets.ReplaceAllString(text, Redacted)
 	if r.sorted == nil {
 		for value := range r.values {
 			r.sorted = append(r.sorted, value)

@@ -11,8 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/cuemby/warren/internal/jointoken"
-	"github.com/cuemby/warren/internal/unlockkey"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -90,12 +89,12 @@ func TestDebugBundleObjectsContainNoSecrets(t *testing.T) {
 
 func TestDebugBundleRedactsSecretsInText(t *testing.T) {
 	t.Parallel()
-	token := jointoken.Token{Digest: strings.Repeat("a", 52), Role: warrenv1.Role_ROLE_AGENT, Secret: bytes.Repeat([]byte{7}, jointoken.SecretBytes)}.String()
+	token := tokens.Join{Digest: strings.Repeat("a", 52), Role: warrenv1.Role_ROLE_AGENT, Secret: bytes.Repeat([]byte{7}, tokens.JoinSecretBytes)}.String()
 	r := NewRedactor()
 	r.Learn(service())
 	for text, want := range map[string]string{
 		"joined with " + token + ".":                                                         "joined with (redacted).",
-		"key " + unlockkey.New().Text() + " it":                                              "key (redacted) it",
+		"key " + tokens.NewUnlockKey().Text() + " it":                                        "key (redacted) it",
 		"-----BEGIN EC PRIVATE KEY-----\nMHc\nCAQ==\n-----END EC PRIVATE KEY-----\nrest":     "(redacted)\nrest",
 		"-----BEGIN PRIVATE KEY-----\nMHc":                                                   "(redacted)",
 		"refused env-value-91 twice: env-value-91":                                           "refused (redacted) twice: (redacted)",

@@ -51,7 +51,7 @@ func TestAllKeysOfComposeSpecificationListed(t *testing.T) {
 // TestComposeKeysReferenceUpToDate compares docs/reference/compose.md with the list of keys. With
 // -update, it writes the page instead.
 func TestComposeKeysReferenceUpToDate(t *testing.T) {
-	path := filepath.Join("..", "..", "..", "docs", "reference", "compose.md")
+	path := filepath.Join("..", "..", "..", "..", "docs", "reference", "compose.md")
 	want := reference()
 	if *update {
 		if err := os.WriteFile(path, []byte(want), 0o644); err != nil { //nolint:gosec // a page of the repository

@@ -2,5 +2,5 @@
 //
 // Start with Options.Run in upgrade.go. plan.go chooses the version, connect.go decides whether a
 // machine is reached through its agent or over SSH, and steps.go, nodes.go and system.go upgrade the
-// managers, the nodes and their systems. On each machine, the script of package software does the work.
+// managers, the nodes and their systems. On each machine, the script of package ospackages does the work.
 package upgrade

@@ -10,7 +10,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/consensus"
 	"github.com/cuemby/warren/internal/manager/trust/keyring"
-	"github.com/cuemby/warren/internal/unlockkey"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -90,7 +90,7 @@ func (m Member) Status() *warrenv1.GetManagerResponse {
 }
 
 // Unlock implements api.Locker.
-func (Member) Unlock(unlockkey.Key) error { return keyring.ErrNotLocked }
+func (Member) Unlock(tokens.UnlockKey) error { return keyring.ErrNotLocked }
 
 // Admit implements api.Restorer.
 func (Member) Admit(context.Context, *warrenv1.RestoreOptions) (self, folder string, err error) {

@@ -82,7 +82,7 @@ func TestDockerCommandLineWorksWithWarren(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root: the agent changes the owner of a secret")
 	}
-	programs, err := image.DockerCommands(t.Context(), "../../../test/image/dockercli.sh")
+	programs, err := image.DockerCommands(t.Context(), "../../../../test/image/dockercli.sh")
 	if err != nil {
 		t.Fatal(err)
 	}

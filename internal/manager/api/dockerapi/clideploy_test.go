@@ -37,7 +37,7 @@ func dockerCommand(t *testing.T, socket string) func(args ...string) *exec.Cmd {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root: the test downloads Docker's command line to a shared cache")
 	}
-	programs, err := image.DockerCommands(t.Context(), "../../../test/image/dockercli.sh")
+	programs, err := image.DockerCommands(t.Context(), "../../../../test/image/dockercli.sh")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,11 +14,11 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/opencontainers/go-digest"
 
-	"github.com/cuemby/warren/internal/imagetoken"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/rpc/inprocess"
 	"github.com/cuemby/warren/internal/trust/caller"
 	"github.com/cuemby/warren/internal/trust/pki"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -171,7 +171,7 @@ func (h *Handler) identify(r *http.Request) (caller.Caller, error) {
 	why := who.Refused
 	if name, password, given := r.BasicAuth(); given && h.credentials != nil {
 		mine := h.credentials.Get()
-		user, err := imagetoken.Check(mine, password, time.Now())
+		user, err := tokens.CheckImageToken(mine, password, time.Now())
 		if err == nil && user.Name == name {
 			return caller.Caller{
 				Role: user.Role, Name: name, Key: pki.KeyDigest(user.Certificate), Issuer: mine.Issuer(user.Certificate), Expires: user.Expires, Addr: who.Addr, Via: who.Via,

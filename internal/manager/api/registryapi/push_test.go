@@ -16,15 +16,15 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/opencontainers/go-digest"
 
-	"github.com/cuemby/warren/internal/imagetoken"
 	. "github.com/cuemby/warren/internal/manager/api/apitest"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 func TestPushAndPullImageWithClientCertificateOrToken(t *testing.T) {
 	r, _ := ServePushes(t)
 	olga := r.User(warrenv1.Role_ROLE_OPERATOR, "olga")
-	token, err := imagetoken.New(olga, time.Now().Add(time.Hour))
+	token, err := tokens.NewImageToken(olga, time.Now().Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,10 +80,10 @@ func TestPushRefusedWithoutRights(t *testing.T) {
 	image := RandomImage(t, 10)
 	tag, _ := name.NewTag(r.Addr + "/shop:1")
 	olga, old := r.User(warrenv1.Role_ROLE_OPERATOR, "olga"), time.Now().Add(-time.Minute)
-	expired, _ := imagetoken.New(olga, old)
-	valid, _ := imagetoken.New(olga, time.Now().Add(time.Hour))
+	expired, _ := tokens.NewImageToken(olga, old)
+	valid, _ := tokens.NewImageToken(olga, time.Now().Add(time.Hour))
 	gone := r.User(warrenv1.Role_ROLE_OPERATOR, "gone")
-	removed, _ := imagetoken.New(gone, time.Now().Add(time.Hour))
+	removed, _ := tokens.NewImageToken(gone, time.Now().Add(time.Hour))
 	r.User(warrenv1.Role_ROLE_OPERATOR, "gone") // another key: the first one is no longer valid
 	for _, c := range []struct{ user, password, want string }{
 		{"", "", "log in with"}, {"olga", "secret", "is not a token"}, {"olga", expired, "has expired"}, {"root", valid, "belongs to olga"},

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/daemon"
 	"github.com/cuemby/warren/internal/daemon/dataformat"
-	"github.com/cuemby/warren/internal/machineid"
 	"github.com/cuemby/warren/internal/manager/cluster/leadership"
 	"github.com/cuemby/warren/internal/manager/cluster/membership"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -29,7 +29,7 @@ const announceRetryWait = 2 * time.Second
 func (e *Enrollment) announcement(mine *pki.Credentials) *statev1.Member {
 	member := &statev1.Member{
 		Meta: &warrenv1.Meta{Id: e.o.Identity.ID()}, Hostname: hostname(), Addr: e.o.Listener.Advertised(), Version: version.Version, Format: dataformat.Manager(),
-		MachineId: machineid.Digest(), GuardsKey: true, Disk: e.o.Node.DiskProblem(),
+		MachineId: daemon.MachineID(), GuardsKey: true, Disk: e.o.Node.DiskProblem(),
 	}
 	if mine != nil {
 		member.Issuer = mine.Issuer(mine.Certificate())

@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/daemon/dataformat"
-	"github.com/cuemby/warren/internal/jointoken"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state/consensus"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/trust/pki"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -54,7 +54,7 @@ func (e *Enrollment) joining() bool {
 
 // Join implements api.Local.
 func (e *Enrollment) Join(ctx context.Context, token string, managers []string, given requests.Addresses) error {
-	parsed, err := jointoken.Parse(token)
+	parsed, err := tokens.ParseJoin(token)
 	if err != nil {
 		return refusal.InvalidField("token", err.Error())
 	}
@@ -104,7 +104,7 @@ func (e *Enrollment) memberOf(digest string) (bool, error) {
 
 // requestCertificate is the first step of a join. It exchanges the token for a certificate and the
 // cluster's key.
-func (e *Enrollment) requestCertificate(ctx context.Context, parsed jointoken.Token, token string, managers []string) error {
+func (e *Enrollment) requestCertificate(ctx context.Context, parsed tokens.Join, token string, managers []string) error {
 	key, err := e.o.Identity.PrivateKey()
 	if err != nil {
 		return err

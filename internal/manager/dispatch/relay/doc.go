@@ -6,7 +6,7 @@
 // dialed back. Relay serves the agent's call and passes messages between the agent and the caller
 // of Open, in both directions. Nothing is buffered: if one side does not read, the other side has
 // to wait. HTTP/2's flow control stops the agent, and an allowance that the agent sends stops the
-// manager (see package allowance).
+// manager (see package flowcontrol).
 //
 // The id of a stream is the permission to send on it. The id has 128 random bits, works once, and
 // expires after ten seconds. The package does not know what the streams contain.

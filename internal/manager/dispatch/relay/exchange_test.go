@@ -359,7 +359,7 @@ func TestRelayStreamSendsToAgent(t *testing.T) {
 
 // The agent's program sends its input back, as cat does, and the user begins to read only when
 // nothing more can be sent. Without the limit, both sides would then wait for each other: see
-// package allowance.
+// package flowcontrol.
 func TestRelayStreamLargeInBothDirections(t *testing.T) {
 	_, stream, agent, _ := openStream(t)
 	const window = 1 << 20

@@ -1,5 +1,5 @@
 // Package alerts contains the control loop that decides about which problems people receive messages,
-// and when a problem is solved. Package condition judges what is wrong, and package alerting sends the
+// and when a problem is solved. Package condition judges what is wrong, and package notifier sends the
 // messages.
 //
 // Start with problems.go, which lists the problems. decide.go opens and closes their alerts, and

@@ -28,7 +28,7 @@ const (
 	// firstPause to lastPause, and ends earlier if the leader changes.
 	firstPause = 10 * time.Millisecond
 	lastPause  = 250 * time.Millisecond
-	// streamsAtOnce is how many streams begin at a time: see package turns.
+	// streamsAtOnce is how many streams begin at a time: see package throttle.
 	streamsAtOnce = 4
 )
 

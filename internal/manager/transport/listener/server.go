@@ -19,10 +19,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cuemby/warren/internal/daemon"
 	"github.com/cuemby/warren/internal/manager/transport/throttle"
 	"github.com/cuemby/warren/internal/trust/caller"
 	"github.com/cuemby/warren/internal/trust/pki"
-	"github.com/cuemby/warren/internal/unixsocket"
 )
 
 const (
@@ -112,13 +112,13 @@ func (s *Server) Open(ctx context.Context, handler http.Handler) error {
 		return err
 	}
 	s.addresses, s.handler = addresses, handler
-	socket, err := unixsocket.Listen(ctx, s.options.Socket, "warren-manager")
+	socket, err := daemon.ListenUnix(ctx, s.options.Socket, "warren-manager")
 	if err != nil {
 		return err
 	}
 	s.sockets = []*listener{s.newListener(socket, handler)}
 	for _, o := range s.options.Others {
-		l, err := unixsocket.ListenFor(ctx, unixsocket.Options{Path: o.Path, Group: caller.SocketGroup, Daemon: "warren-manager", Flag: o.Flag})
+		l, err := daemon.ListenUnixFor(ctx, daemon.SocketOptions{Path: o.Path, Group: caller.SocketGroup, Daemon: "warren-manager", Flag: o.Flag})
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// handshakesAtOnce is how many TLS handshakes begin at a time: see package turns.
+// handshakesAtOnce is how many TLS handshakes begin at a time: see package throttle.
 const handshakesAtOnce = 4
 
 var errBusy = errors.New("the handshake has waited too long, because many clients connect at the same time")

@@ -15,9 +15,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/id"
-	"github.com/cuemby/warren/internal/jointoken"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/trust/pki"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -145,7 +145,7 @@ type Grant struct {
 // Join issues a certificate to a machine that shows a valid join token. It fails with ErrToken,
 // ErrTokenExpired, ErrTokenUsed, ErrRemoved, pki.ErrClock or pki.ErrRequest.
 func (a *Authority) Join(ctx context.Context, token string, request *warrenv1.CertificateRequest, now time.Time) (Grant, error) {
-	shown, err := jointoken.Parse(token)
+	shown, err := tokens.ParseJoin(token)
 	if err != nil {
 		return Grant{}, fmt.Errorf("%w (%w)", ErrToken, err)
 	}
@@ -173,7 +173,7 @@ func (a *Authority) Join(ctx context.Context, token string, request *warrenv1.Ce
 }
 
 // find returns the record of a valid token.
-func find(kept *statev1.Authority, shown jointoken.Token, now time.Time) (*statev1.JoinToken, error) {
+func find(kept *statev1.Authority, shown tokens.Join, now time.Time) (*statev1.JoinToken, error) {
 	for _, t := range slices.Concat(kept.GetTokens(), kept.GetOneTimeTokens()) {
 		// The role in the token's text is there only for people who read the token. If it differs
 		// from the stored role, somebody has changed the token.
@@ -281,16 +281,16 @@ func (a *Authority) issue(public *ecdsa.PublicKey, role warrenv1.Role, name stri
 // is set or if the old token has expired. The old token is then invalid. `rotate` also makes the
 // role's one-time tokens invalid. If ttl is not 0, the returned token expires after this time, even
 // if the token already existed.
-func (a *Authority) Token(ctx context.Context, role warrenv1.Role, rotate bool, ttl time.Duration) (jointoken.Token, time.Time, error) {
+func (a *Authority) Token(ctx context.Context, role warrenv1.Role, rotate bool, ttl time.Duration) (tokens.Join, time.Time, error) {
 	for range maxAttempts {
 		ca, kept, k, err := a.issuer()
 		if err != nil {
-			return jointoken.Token{}, time.Time{}, err
+			return tokens.Join{}, time.Time{}, err
 		}
 		now := time.Now()
 		before := tokenOf(kept, role)
 		after := nextToken(before, role, rotate, ttl, now)
-		token := jointoken.Token{Digest: pki.Digest(ca.Certificate), Role: role, Secret: k.tokenSecret(role, after.GetSerial())}
+		token := tokens.Join{Digest: pki.Digest(ca.Certificate), Role: role, Secret: k.tokenSecret(role, after.GetSerial())}
 		if after == before {
 			return token, after.GetExpiresAt().AsTime(), nil
 		}
@@ -305,13 +305,13 @@ func (a *Authority) Token(ctx context.Context, role warrenv1.Role, rotate bool, 
 		})
 		results, err := a.proposer.Propose(ctx, t)
 		if err != nil {
-			return jointoken.Token{}, time.Time{}, err
+			return tokens.Join{}, time.Time{}, err
 		}
 		if results == nil {
 			return token, after.GetExpiresAt().AsTime(), nil
 		}
 	}
-	return jointoken.Token{}, time.Time{}, errTokensBusy
+	return tokens.Join{}, time.Time{}, errTokensBusy
 }
 
 func tokenOf(kept *statev1.Authority, role warrenv1.Role) *statev1.JoinToken {

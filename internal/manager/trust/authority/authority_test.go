@@ -17,10 +17,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"pgregory.net/rapid"
 
-	"github.com/cuemby/warren/internal/jointoken"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/trust/pki"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -149,8 +149,8 @@ func TestJoinRefusesInvalidTokenOrRequest(t *testing.T) {
 	key := newKey(t)
 	good := c.token(agent)
 	c.token(manager)
-	altered := func(edit func(*jointoken.Token)) string {
-		token, err := jointoken.Parse(good)
+	altered := func(edit func(*tokens.Join)) string {
+		token, err := tokens.ParseJoin(good)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -169,10 +169,10 @@ func TestJoinRefusesInvalidTokenOrRequest(t *testing.T) {
 		words   []string
 	}{
 		{"without a token", "", request(t, key, now), now, ErrToken, []string{"`warrenctl cluster join-token worker`"}},
-		{"with a wrong secret", altered(func(t *jointoken.Token) { t.Secret[0] ^= 1 }), request(t, key, now), now, ErrToken, []string{"`warrenctl cluster join-token worker`"}},
-		{"with the worker's secret as a manager", altered(func(t *jointoken.Token) { t.Role = manager }), request(t, key, now), now, ErrToken, nil},
+		{"with a wrong secret", altered(func(t *tokens.Join) { t.Secret[0] ^= 1 }), request(t, key, now), now, ErrToken, []string{"`warrenctl cluster join-token worker`"}},
+		{"with the worker's secret as a manager", altered(func(t *tokens.Join) { t.Role = manager }), request(t, key, now), now, ErrToken, nil},
 		{"with another cluster's token", other.token(agent), request(t, key, now), now, ErrToken, []string{"another cluster"}},
-		{"with this cluster's secret and another CA", altered(func(t *jointoken.Token) { t.Digest = IssuerDigest(other.kept()) }), request(t, key, now), now, ErrToken, nil},
+		{"with this cluster's secret and another CA", altered(func(t *tokens.Join) { t.Digest = IssuerDigest(other.kept()) }), request(t, key, now), now, ErrToken, nil},
 		{"after it expired", good, request(t, key, now.Add(8*24*time.Hour)), now.Add(8 * 24 * time.Hour), ErrTokenExpired, []string{"create a new one"}},
 		{"with an old request", good, late, now.Add(6 * time.Minute), pki.ErrClock, []string{"set the clocks"}},
 		{"with a changed request", good, tampered, now, pki.ErrRequest, nil},

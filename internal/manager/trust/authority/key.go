@@ -9,8 +9,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/cuemby/warren/internal/jointoken"
 	"github.com/cuemby/warren/internal/trust/pki"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -74,5 +74,5 @@ var errNoKey = errors.New("this manager does not have the cluster's key")
 func (k Key) tokenSecret(role warrenv1.Role, serial uint64) []byte {
 	mac := hmac.New(sha256.New, k.secret)
 	fmt.Fprintf(mac, "warren join token\x00%s\x00%d", pki.RoleName(role), serial)
-	return mac.Sum(nil)[:jointoken.SecretBytes]
+	return mac.Sum(nil)[:tokens.JoinSecretBytes]
 }

@@ -10,10 +10,10 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/cuemby/warren/internal/jointoken"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/trust/pki"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -24,8 +24,8 @@ const maxOneTimeTokens = 1000
 
 // CreateToken creates a join token with which only one machine can join, and returns it with its
 // expiry time. If ttl is 0, the token is valid for as long as a new token of the method Token.
-func (a *Authority) CreateToken(ctx context.Context, role warrenv1.Role, ttl time.Duration) (jointoken.Token, time.Time, error) {
-	secret := make([]byte, jointoken.SecretBytes)
+func (a *Authority) CreateToken(ctx context.Context, role warrenv1.Role, ttl time.Duration) (tokens.Join, time.Time, error) {
+	secret := make([]byte, tokens.JoinSecretBytes)
 	rand.Read(secret) // cannot fail: crypto/rand would end the program instead
 	if ttl == 0 {
 		ttl = tokenLife
@@ -33,10 +33,10 @@ func (a *Authority) CreateToken(ctx context.Context, role warrenv1.Role, ttl tim
 	for range maxAttempts {
 		ca, kept, _, err := a.issuer()
 		if err != nil {
-			return jointoken.Token{}, time.Time{}, err
+			return tokens.Join{}, time.Time{}, err
 		}
 		now := time.Now()
-		token := jointoken.Token{Digest: pki.Digest(ca.Certificate), Role: role, Secret: secret}
+		token := tokens.Join{Digest: pki.Digest(ca.Certificate), Role: role, Secret: secret}
 		expires := now.Add(ttl)
 		t, valid := state.New(now), 0
 		state.Update(t, kept, func(changed *statev1.Authority) {
@@ -45,24 +45,24 @@ func (a *Authority) CreateToken(ctx context.Context, role warrenv1.Role, ttl tim
 			changed.OneTimeTokens = append(changed.OneTimeTokens, &statev1.JoinToken{Role: role, Hash: token.Hash(), ExpiresAt: timestamppb.New(expires)})
 		})
 		if valid >= maxOneTimeTokens {
-			return jointoken.Token{}, time.Time{}, refusal.Errorf(refusal.Full, "there are %d one-time join tokens that have not expired: give them a shorter --ttl, or revoke all of them with `warrenctl cluster join-token --rotate`", valid)
+			return tokens.Join{}, time.Time{}, refusal.Errorf(refusal.Full, "there are %d one-time join tokens that have not expired: give them a shorter --ttl, or revoke all of them with `warrenctl cluster join-token --rotate`", valid)
 		}
 		results, err := a.proposer.Propose(ctx, t)
 		if err != nil {
-			return jointoken.Token{}, time.Time{}, err
+			return tokens.Join{}, time.Time{}, err
 		}
 		if results == nil {
 			return token, expires, nil
 		}
 	}
-	return jointoken.Token{}, time.Time{}, errTokensBusy
+	return tokens.Join{}, time.Time{}, errTokensBusy
 }
 
 var errTokensBusy = errors.New("the join tokens are being changed all the time: try again later")
 
 // use records that the machine `name` joins with a token. For a one-time token, it returns an error
 // if another machine has used the token already.
-func (a *Authority) use(ctx context.Context, shown jointoken.Token, name string) error {
+func (a *Authority) use(ctx context.Context, shown tokens.Join, name string) error {
 	for range maxAttempts {
 		kept, now := a.store.Snapshot().Authority(), time.Now()
 		known, err := find(kept, shown, now)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/unlockkey"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 )
 
@@ -27,18 +27,18 @@ func (a *Authority) ClusterKey() (Key, bool) {
 
 // AddUnlockKey creates an unlock key and stores it, encrypted with the cluster's key, in the
 // authority's object `kept`. The caller writes this object to the state.
-func AddUnlockKey(kept *statev1.Authority, k Key) (unlockkey.Key, error) {
-	drawn := unlockkey.New()
+func AddUnlockKey(kept *statev1.Authority, k Key) (tokens.UnlockKey, error) {
+	drawn := tokens.NewUnlockKey()
 	sealed, err := k.Seal(sealedUnlockKey, drawn.Secret())
 	if err != nil {
-		return unlockkey.Key{}, fmt.Errorf("create an unlock key: %w", err)
+		return tokens.UnlockKey{}, fmt.Errorf("create an unlock key: %w", err)
 	}
 	kept.SealedUnlockKey = sealed
 	return drawn, nil
 }
 
 // UnlockKeyOf returns the unlock key from an authority's data, or nil if autolock is off.
-func UnlockKeyOf(kept *statev1.Authority, k Key) (*unlockkey.Key, error) {
+func UnlockKeyOf(kept *statev1.Authority, k Key) (*tokens.UnlockKey, error) {
 	if len(kept.GetSealedUnlockKey()) == 0 {
 		return nil, nil
 	}
@@ -46,7 +46,7 @@ func UnlockKeyOf(kept *statev1.Authority, k Key) (*unlockkey.Key, error) {
 	if err != nil {
 		return nil, err
 	}
-	key, err := unlockkey.FromSecret(secret)
+	key, err := tokens.UnlockKeyOf(secret)
 	if err != nil {
 		return nil, err
 	}
@@ -76,38 +76,38 @@ func (a *Authority) Autolock(t *state.Transaction, s state.Snapshot, on bool) er
 
 // UnlockKey returns the key that unlocks managers. If `rotate` is set, it first replaces this key
 // by a new one. It returns ErrNoAutolock if autolock is off.
-func (a *Authority) UnlockKey(ctx context.Context, rotate bool) (unlockkey.Key, error) {
+func (a *Authority) UnlockKey(ctx context.Context, rotate bool) (tokens.UnlockKey, error) {
 	for range maxAttempts {
 		kept := a.store.Snapshot().Authority()
 		k, ok := a.ClusterKey()
 		if !ok {
-			return unlockkey.Key{}, errNoKey
+			return tokens.UnlockKey{}, errNoKey
 		}
 		current, err := UnlockKeyOf(kept, k)
 		if err != nil {
-			return unlockkey.Key{}, err
+			return tokens.UnlockKey{}, err
 		}
 		if current == nil {
-			return unlockkey.Key{}, ErrNoAutolock
+			return tokens.UnlockKey{}, ErrNoAutolock
 		}
 		if !rotate {
 			return *current, nil
 		}
-		var drawn unlockkey.Key
+		var drawn tokens.UnlockKey
 		t := state.New(time.Now())
 		state.Update(t, kept, func(after *statev1.Authority) { drawn, err = AddUnlockKey(after, k) })
 		if err != nil {
-			return unlockkey.Key{}, err
+			return tokens.UnlockKey{}, err
 		}
 		results, err := a.proposer.Propose(ctx, t)
 		if err != nil {
-			return unlockkey.Key{}, err
+			return tokens.UnlockKey{}, err
 		}
 		if results == nil {
 			return drawn, nil
 		}
 	}
-	return unlockkey.Key{}, errors.New("the cluster's keys are being changed all the time: try again later")
+	return tokens.UnlockKey{}, errors.New("the cluster's keys are being changed all the time: try again later")
 }
 
 // CheckKey returns an error if k is not the cluster's key that has encrypted the authority's data.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/trust/pki"
-	"github.com/cuemby/warren/internal/unlockkey"
+	"github.com/cuemby/warren/internal/trust/tokens"
 )
 
 var (
@@ -74,7 +74,7 @@ type Ring struct {
 	// unlockKey is the key that seals cluster.key, or nil if the file is not sealed. version is the
 	// version of the authority's object from which the unlock key was read. The ring ignores unlock
 	// keys from earlier versions of this object.
-	unlockKey *unlockkey.Key
+	unlockKey *tokens.UnlockKey
 	version   uint64
 	// privateKeySealed reports whether the private key is sealed in its file.
 	privateKeySealed bool
@@ -233,7 +233,7 @@ func (r *Ring) Certificate() *x509.Certificate {
 
 // Unlock opens the files with the unlock key. It fails with ErrNotLocked or ErrWrongKey. After a
 // wrong key, it fails with ErrEarly for some time. This time becomes longer with each wrong key.
-func (r *Ring) Unlock(k unlockkey.Key) error {
+func (r *Ring) Unlock(k tokens.UnlockKey) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.sealedKey == nil {
@@ -302,7 +302,7 @@ func (r *Ring) SaveCredentials(c *pki.Credentials) error {
 // version that is older than the last one. Otherwise a manager that reads its log again would
 // return to an old unlock key, which nobody has any more. At every moment, either the old key or
 // the new key opens the files. Reseal fails with ErrLocked while the manager is locked.
-func (r *Ring) Reseal(version uint64, to *unlockkey.Key) error {
+func (r *Ring) Reseal(version uint64, to *tokens.UnlockKey) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.sealedKey != nil {
@@ -336,7 +336,7 @@ func (r *Ring) sealPrivateKey(seal bool) error {
 	return r.writeIdentity(r.identity, seal)
 }
 
-func (r *Ring) writeKey(k authority.Key, unlockKey *unlockkey.Key, version uint64) error {
+func (r *Ring) writeKey(k authority.Key, unlockKey *tokens.UnlockKey, version uint64) error {
 	f := keyFileContent{version: version, content: k.Secret()}
 	var err error
 	if unlockKey != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/trust/pki"
-	"github.com/cuemby/warren/internal/unlockkey"
+	"github.com/cuemby/warren/internal/trust/tokens"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -66,7 +66,7 @@ func filled(t testing.TB) (dir string, r *Ring, key authority.Key, mine *pki.Cre
 	return dir, r, key, mine
 }
 
-func reseal(t testing.TB, r *Ring, version uint64, k *unlockkey.Key) {
+func reseal(t testing.TB, r *Ring, version uint64, k *tokens.UnlockKey) {
 	t.Helper()
 	if err := r.Reseal(version, k); err != nil {
 		t.Fatal(err)
@@ -134,7 +134,7 @@ func TestKeyFilesUnsealedIfAutolockIsOff(t *testing.T) {
 	default:
 		t.Error("it waits for a key")
 	}
-	if err := r.Unlock(unlockkey.New()); !errors.Is(err, ErrNotLocked) {
+	if err := r.Unlock(tokens.NewUnlockKey()); !errors.Is(err, ErrNotLocked) {
 		t.Errorf("unlocked: %v", err)
 	}
 	for name, want := range map[string]os.FileMode{"": 0o700, keyFile: 0o600, identityFile: 0o600} {
@@ -155,14 +155,14 @@ func TestKeyRingOfEmptyFolderHasNoKeys(t *testing.T) {
 	if _, ok := r.ClusterKey(); ok {
 		t.Error("there is a key")
 	}
-	if err := errors.Join(r.Reseal(1, new(unlockkey.New())), r.Delete()); err != nil {
+	if err := errors.Join(r.Reseal(1, new(tokens.NewUnlockKey())), r.Delete()); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestKeyFilesSealedWithAutolock(t *testing.T) {
 	dir, r, key, mine := filled(t)
-	unlock := unlockkey.New()
+	unlock := tokens.NewUnlockKey()
 	reseal(t, r, 3, &unlock)
 	holds(t, r, key, mine)
 	if hasPlainSecret(t, dir, key, mine) {
@@ -204,12 +204,12 @@ func TestKeyFilesSealedWithAutolock(t *testing.T) {
 
 func TestUnlockDelayedAfterWrongKey(t *testing.T) {
 	dir, r, key, mine := filled(t)
-	unlock := unlockkey.New()
+	unlock := tokens.NewUnlockKey()
 	reseal(t, r, 3, &unlock)
 	synctest.Test(t, func(t *testing.T) {
 		r := openFolder(t, dir)
 		for _, wait := range []int{1, 2, 4, 8, 16, 30, 30} {
-			if err := r.Unlock(unlockkey.New()); !errors.Is(err, ErrWrongKey) {
+			if err := r.Unlock(tokens.NewUnlockKey()); !errors.Is(err, ErrWrongKey) {
 				t.Fatalf("a wrong key: %v", err)
 			}
 			time.Sleep(time.Duration(wait)*time.Second - time.Millisecond)
@@ -227,7 +227,7 @@ func TestUnlockDelayedAfterWrongKey(t *testing.T) {
 
 func TestOldUnlockKeyValidUntilRotationReceived(t *testing.T) {
 	dir, r, key, mine := filled(t)
-	before, after := unlockkey.New(), unlockkey.New()
+	before, after := tokens.NewUnlockKey(), tokens.NewUnlockKey()
 	reseal(t, r, 3, &before)
 	r = openFolder(t, dir)
 	// The state with the new unlock key has not reached this manager yet, so the old key opens its
@@ -245,7 +245,7 @@ func TestOldUnlockKeyValidUntilRotationReceived(t *testing.T) {
 
 func TestKeyRingIgnoresEarlierUnlockKey(t *testing.T) {
 	dir, r, key, mine := filled(t)
-	first, second := unlockkey.New(), unlockkey.New()
+	first, second := tokens.NewUnlockKey(), tokens.NewUnlockKey()
 	reseal(t, r, 3, &first)
 	reseal(t, r, 5, &second)
 	r = openFolder(t, dir)
@@ -273,7 +273,7 @@ func TestKeyFilesReadableAfterCrashWhileSealing(t *testing.T) {
 	}
 	r = openFolder(t, dir)
 	holds(t, r, key, mine)
-	unlock := unlockkey.New()
+	unlock := tokens.NewUnlockKey()
 	reseal(t, r, 3, &unlock)
 	r = openFolder(t, dir)
 	if err := r.Unlock(unlock); err != nil {
@@ -293,7 +293,7 @@ func TestKeyFilesReadableAfterCrashWhileSealing(t *testing.T) {
 
 func TestKeyRingKeepsKeysAfterFailedWrite(t *testing.T) {
 	dir, r, key, mine := filled(t)
-	unlock := unlockkey.New()
+	unlock := tokens.NewUnlockKey()
 	reseal(t, r, 3, &unlock)
 	r.dir = filepath.Join(dir, keyFile) // keyFile is not a folder, so no file can be created in it
 	if err := r.Reseal(4, nil); err == nil {
@@ -351,7 +351,7 @@ func TestKeyRingDeletesSecondCopyOfPrivateKey(t *testing.T) {
 	leave() // like a crash directly after the certificate was written
 	holds(t, openFolder(t, dir), key, mine)
 	gone("opened")
-	reseal(t, r, 3, new(unlockkey.New()))
+	reseal(t, r, 3, new(tokens.NewUnlockKey()))
 	leave()
 	openFolder(t, dir)
 	gone("opened while locked")
@@ -378,7 +378,7 @@ func TestSaveKeyOfAnotherClusterRefused(t *testing.T) {
 
 func TestDeleteLockedKeyRing(t *testing.T) {
 	dir, r, _, _ := filled(t)
-	reseal(t, r, 3, new(unlockkey.New()))
+	reseal(t, r, 3, new(tokens.NewUnlockKey()))
 	r = openFolder(t, dir)
 	if err := r.Delete(); err != nil {
 		t.Fatal(err)
@@ -409,7 +409,7 @@ func TestDamagedKeyFilesRefused(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, keyFile), good, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	reseal(t, r, 1, new(unlockkey.New()))
+	reseal(t, r, 1, new(tokens.NewUnlockKey()))
 	if err := os.Remove(filepath.Join(dir, keyFile)); err != nil {
 		t.Fatal(err)
 	}
@@ -428,12 +428,12 @@ func TestLastUnlockKeyAlwaysOpensKeyFiles(t *testing.T) {
 		if err := errors.Join(r.SaveClusterKey(key), r.SaveCredentials(mine)); err != nil {
 			rt.Fatal(err)
 		}
-		var lock *unlockkey.Key
+		var lock *tokens.UnlockKey
 		version := uint64(1)
 		for range rapid.IntRange(1, 8).Draw(rt, "steps") {
 			switch rapid.IntRange(0, 3).Draw(rt, "step") {
 			case 0:
-				lock = new(unlockkey.New())
+				lock = new(tokens.NewUnlockKey())
 				version++
 				reseal(t, r, version, lock)
 			case 1:
@@ -539,7 +539,7 @@ func FuzzFiles(f *testing.F) {
 		f.Add(k, i)
 	}
 	add()
-	reseal(f, r, 2, new(unlockkey.New()))
+	reseal(f, r, 2, new(tokens.NewUnlockKey()))
 	add()
 	f.Add([]byte("-----BEGIN WARREN CLUSTER KEY-----\n-----END WARREN CLUSTER KEY-----\n"), []byte{})
 	f.Fuzz(func(t *testing.T, k, i []byte) {

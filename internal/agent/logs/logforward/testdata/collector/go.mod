@@ -1,8 +1,8 @@
-module github.com/cuemby/warren/internal/agent/logforward/testdata/collector
+module github.com/cuemby/warren/internal/agent/logs/logforward/testdata/collector
 
 go 1.26.6
 
-tool github.com/cuemby/warren/internal/agent/logforward/testdata/collector
+tool github.com/cuemby/warren/internal/agent/logs/logforward/testdata/collector
 
 require (
 	github.com/open-telemetry/opentelemetry-collector-contrib/receiver/fluentforwardreceiver v0.165.1

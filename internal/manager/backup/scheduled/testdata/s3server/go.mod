@@ -1,8 +1,8 @@
-module github.com/cuemby/warren/internal/manager/backupruns/testdata/s3server
+module github.com/cuemby/warren/internal/manager/backup/scheduled/testdata/s3server
 
 go 1.26.6
 
-tool github.com/cuemby/warren/internal/manager/backupruns/testdata/s3server
+tool github.com/cuemby/warren/internal/manager/backup/scheduled/testdata/s3server
 
 require github.com/versity/versitygw v1.8.0
 

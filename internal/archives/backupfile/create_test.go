@@ -1,4 +1,4 @@
-package backups_test
+package backupfile_test
 
 import (
 	"bytes"
@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/cuemby/warren/internal/archives/backupfile"
-	"github.com/cuemby/warren/internal/ctl/backups"
 )
 
 func never() (string, error) { return "", errors.New("a passphrase was asked for") }
@@ -21,9 +20,9 @@ func knowing(passphrase string) func() (string, error) {
 	return func() (string, error) { return passphrase, nil }
 }
 
-func create(t *testing.T, path string, force bool, passphrase, text string) *backups.Writer {
+func create(t *testing.T, path string, force bool, passphrase, text string) *backupfile.Writer {
 	t.Helper()
-	w, err := backups.Create(path, force, passphrase)
+	w, err := backupfile.Create(path, force, passphrase)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +65,7 @@ func TestBackupFileContentAndPermissions(t *testing.T) {
 	if w.Size() != 4 || w.Sum() != hex.EncodeToString(sum[:]) {
 		t.Errorf("%d bytes, %s", w.Size(), w.Sum())
 	}
-	r, err := backups.Open(bytes.NewReader(file), never)
+	r, err := backupfile.Open(bytes.NewReader(file), never)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,29 +79,29 @@ func TestBackupReplacesFileOnlyWithForce(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "b")
 	create(t, path, false, "", "old")
-	if _, err := backups.Create(path, false, ""); !errors.Is(err, backups.ErrExists) {
+	if _, err := backupfile.Create(path, false, ""); !errors.Is(err, backupfile.ErrExists) {
 		t.Errorf("got %v", err)
 	}
 	create(t, path, true, "", "new")
 	if file, err := os.ReadFile(path); err != nil || string(file) != "new" {
 		t.Errorf("%q, %v", file, err)
 	}
-	if _, err := backups.Create(dir, true, ""); err == nil || !strings.Contains(err.Error(), "is not a regular file") {
+	if _, err := backupfile.Create(dir, true, ""); err == nil || !strings.Contains(err.Error(), "is not a regular file") {
 		t.Errorf("a folder: %v", err)
 	}
 	// Another program creates the file while the backup is being written.
 	late := filepath.Join(dir, "late")
-	w, err := backups.Create(late, false, "")
+	w, err := backupfile.Create(late, false, "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(late, []byte("somebody's"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Commit(); !errors.Is(err, backups.ErrExists) {
+	if err := w.Commit(); !errors.Is(err, backupfile.ErrExists) {
 		t.Errorf("got %v", err)
 	}
-	w, err = backups.Create(filepath.Join(dir, "given-up"), false, "")
+	w, err = backupfile.Create(filepath.Join(dir, "given-up"), false, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,13 +119,13 @@ func TestEncryptedBackupNeedsItsPassphrase(t *testing.T) {
 	if err != nil || bytes.Contains(file, []byte("nobody")) {
 		t.Fatalf("it is not encrypted: %v", err)
 	}
-	if _, err := backups.Open(bytes.NewReader(file), knowing("open barley")); !errors.Is(err, backupfile.ErrPassphrase) {
+	if _, err := backupfile.Open(bytes.NewReader(file), knowing("open barley")); !errors.Is(err, backupfile.ErrPassphrase) {
 		t.Errorf("a wrong passphrase: %v", err)
 	}
-	if _, err := backups.Open(bytes.NewReader(file), never); err == nil || !strings.Contains(err.Error(), "asked for") {
+	if _, err := backupfile.Open(bytes.NewReader(file), never); err == nil || !strings.Contains(err.Error(), "asked for") {
 		t.Errorf("none: %v", err)
 	}
-	r, err := backups.Open(bytes.NewReader(file), knowing("open sesame"))
+	r, err := backupfile.Open(bytes.NewReader(file), knowing("open sesame"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +135,7 @@ func TestEncryptedBackupNeedsItsPassphrase(t *testing.T) {
 	altered := bytes.Clone(file)
 	altered[len(altered)-10] ^= 1
 	for name, wrong := range map[string][]byte{"altered": altered, "cut short": file[:len(file)-1], "cut in its lead": file[:60]} {
-		r, err := backups.Open(bytes.NewReader(wrong), knowing("open sesame"))
+		r, err := backupfile.Open(bytes.NewReader(wrong), knowing("open sesame"))
 		if err == nil {
 			_, err = io.ReadAll(r)
 		}

@@ -1,9 +1,4 @@
-// Package unixsocket opens the unix sockets through which administrators of a machine control its
-// daemons.
-//
-// Start with Listen. The mode of the socket keeps all other users out. Package caller then
-// identifies the user of each connection.
-package unixsocket
+package daemon
 
 import (
 	"context"
@@ -20,8 +15,8 @@ import (
 	"github.com/cuemby/warren/internal/trust/caller"
 )
 
-// Options describes a unix socket.
-type Options struct {
+// SocketOptions describes a unix socket.
+type SocketOptions struct {
 	Path string
 	// Group may use the socket, in addition to root. The group need not exist.
 	Group string
@@ -30,15 +25,15 @@ type Options struct {
 	Daemon, Flag string
 }
 
-// Listen listens on a unix socket that only root and the group warren can use. If a daemon that no
+// ListenUnix listens on a unix socket that only root and the group warren can use. If a daemon that no
 // longer runs has left a socket at this path, Listen replaces it. If a program still answers on the
 // socket, Listen fails. `daemon` is the daemon's name for error messages.
-func Listen(ctx context.Context, path, daemon string) (net.Listener, error) {
-	return ListenFor(ctx, Options{Path: path, Group: caller.SocketGroup, Daemon: daemon, Flag: "--socket"})
+func ListenUnix(ctx context.Context, path, daemon string) (net.Listener, error) {
+	return ListenUnixFor(ctx, SocketOptions{Path: path, Group: caller.SocketGroup, Daemon: daemon, Flag: "--socket"})
 }
 
-// ListenFor is like Listen, for a socket of another group.
-func ListenFor(ctx context.Context, o Options) (net.Listener, error) {
+// ListenUnixFor is like ListenUnix, for a socket of another group.
+func ListenUnixFor(ctx context.Context, o SocketOptions) (net.Listener, error) {
 	if err := os.MkdirAll(filepath.Dir(o.Path), 0o755); err != nil {
 		return nil, fmt.Errorf("listen on the unix socket: %w", err)
 	}
@@ -57,7 +52,7 @@ func ListenFor(ctx context.Context, o Options) (net.Listener, error) {
 	return l, nil
 }
 
-func removeStale(ctx context.Context, o Options) error {
+func removeStale(ctx context.Context, o SocketOptions) error {
 	info, err := os.Lstat(o.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

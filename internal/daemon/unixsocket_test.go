@@ -1,4 +1,4 @@
-package unixsocket
+package daemon
 
 import (
 	"net"
@@ -10,13 +10,13 @@ import (
 
 func TestDaemonReplacesAbandonedUnixSocket(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "made", "s.sock")
-	first, err := Listen(t.Context(), path, "warren-agent")
+	first, err := ListenUnix(t.Context(), path, "warren-agent")
 	if err != nil {
 		t.Fatal(err)
 	}
 	first.(*net.UnixListener).SetUnlinkOnClose(false)
 	first.Close()
-	second, err := Listen(t.Context(), path, "warren-agent")
+	second, err := ListenUnix(t.Context(), path, "warren-agent")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +30,7 @@ func TestDaemonReplacesAbandonedUnixSocket(t *testing.T) {
 func TestUnixSocketInUseNotRemoved(t *testing.T) {
 	dir := t.TempDir()
 	used, file := filepath.Join(dir, "used"), filepath.Join(dir, "file")
-	l, err := Listen(t.Context(), used, "warren-agent")
+	l, err := ListenUnix(t.Context(), used, "warren-agent")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TestUnixSocketInUseNotRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{used: "is another warren-agent running?", file: "is not a socket"} {
-		if _, err := Listen(t.Context(), path, "warren-agent"); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := ListenUnix(t.Context(), path, "warren-agent"); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", path, err, want)
 		}
 	}

@@ -1,6 +1,4 @@
-// Package gcpacer makes Go collect garbage more rarely while a daemon is busy, and keeps the heap of
-// an idle daemon small.
-package gcpacer
+package daemon
 
 import (
 	"os"
@@ -46,9 +44,9 @@ type pacer struct {
 	current int                        // the current percentage
 }
 
-// Start starts a pacer that runs as long as the process, unless GOGC is set in the environment. Call the
+// PaceGC starts a pacer that runs as long as the process, unless GOGC is set in the environment. Call the
 // returned function when the daemon has started: it releases the memory that only the start needed.
-func Start() (finishStart func()) {
+func PaceGC() (finishStart func()) {
 	if os.Getenv("GOGC") != "" {
 		return func() {}
 	}

@@ -1,4 +1,4 @@
-package imagetoken
+package tokens
 
 import (
 	"crypto/ecdsa"
@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// prefix marks a token, so that people and programs that search for leaked secrets recognize it.
-	prefix = "warren-image-"
-	// maxBytes limits the size of a token. A certificate has about 600 bytes.
-	maxBytes = 8 << 10
+	// imagePrefix marks a token, so that people and programs that search for leaked secrets recognize it.
+	imagePrefix = "warren-image-"
+	// maxImageTokenBytes limits the size of a token. A certificate has about 600 bytes.
+	maxImageTokenBytes = 8 << 10
 	// purpose is a part of the signed text. With it, no other signature of the user's key is a token.
 	purpose = "warren image token 1\n"
 	// timeBytes is the size of the time at the start of a token. After it come the size of the
@@ -28,15 +28,15 @@ const (
 )
 
 var (
-	// ErrInvalid means that a text is not a token of a user of this cluster.
-	ErrInvalid = errors.New("the password is not a token from `warrenctl image token`")
-	// ErrExpired means that a token is no longer valid.
-	ErrExpired = errors.New("the token has expired")
+	// ErrNoImageToken means that a text is not a token of a user of this cluster.
+	ErrNoImageToken = errors.New("the password is not a token from `warrenctl image token`")
+	// ErrImageTokenExpired means that a token is no longer valid.
+	ErrImageTokenExpired = errors.New("the token has expired")
 )
 
-// New returns a token of the user with these credentials. It is valid until a time, and at most as long as
+// NewImageToken returns a token of the user with these credentials. It is valid until a time, and at most as long as
 // the user's certificate.
-func New(user *pki.Credentials, until time.Time) (string, error) {
+func NewImageToken(user *pki.Credentials, until time.Time) (string, error) {
 	certificate := user.Certificate().Raw
 	head := binary.BigEndian.AppendUint64(nil, uint64(until.Unix()))
 	head = binary.BigEndian.AppendUint16(head, uint16(len(certificate)))
@@ -46,53 +46,53 @@ func New(user *pki.Credentials, until time.Time) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("sign the token: %w", err)
 	}
-	return prefix + base64.RawURLEncoding.EncodeToString(append(head, signature...)), nil
+	return imagePrefix + base64.RawURLEncoding.EncodeToString(append(head, signature...)), nil
 }
 
-// User is a user who has made a token.
-type User struct {
+// ImageUser is a user who has made a token.
+type ImageUser struct {
 	pki.Identity
 	Certificate *x509.Certificate
 	Expires     time.Time // of the token, or of the certificate if this is earlier
 }
 
-// Check returns the user who made a token. The parameter `mine` has the CAs that the caller trusts. Check does
+// CheckImageToken returns the user who made a token. The parameter `mine` has the CAs that the caller trusts. It does
 // not find out whether the user was removed since.
-func Check(mine *pki.Credentials, token string, now time.Time) (User, error) {
-	text, found := strings.CutPrefix(strings.TrimSpace(token), prefix)
-	if !found || len(text) > maxBytes || mine == nil {
-		return User{}, ErrInvalid
+func CheckImageToken(mine *pki.Credentials, token string, now time.Time) (ImageUser, error) {
+	text, found := strings.CutPrefix(strings.TrimSpace(token), imagePrefix)
+	if !found || len(text) > maxImageTokenBytes || mine == nil {
+		return ImageUser{}, ErrNoImageToken
 	}
 	raw, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || len(raw) < timeBytes+sizeBytes {
-		return User{}, ErrInvalid
+		return ImageUser{}, ErrNoImageToken
 	}
 	end := timeBytes + sizeBytes + int(binary.BigEndian.Uint16(raw[timeBytes:]))
 	if len(raw) < end {
-		return User{}, ErrInvalid
+		return ImageUser{}, ErrNoImageToken
 	}
 	certificate, err := x509.ParseCertificate(raw[timeBytes+sizeBytes : end])
 	if err != nil {
-		return User{}, ErrInvalid
+		return ImageUser{}, ErrNoImageToken
 	}
 	key, ok := certificate.PublicKey.(*ecdsa.PublicKey)
 	digest := sha256.Sum256(append([]byte(purpose), raw[:end]...))
 	if !ok || !ecdsa.VerifyASN1(key, digest[:], raw[end:]) {
-		return User{}, ErrInvalid
+		return ImageUser{}, ErrNoImageToken
 	}
 	who, err := mine.Verify([]*x509.Certificate{certificate}, now)
 	if err != nil {
-		return User{}, fmt.Errorf("the certificate in the token: %w", err)
+		return ImageUser{}, fmt.Errorf("the certificate in the token: %w", err)
 	}
 	until := time.Unix(int64(binary.BigEndian.Uint64(raw)), 0)
 	if !pki.IsUser(who.Role) {
-		return User{}, ErrInvalid
+		return ImageUser{}, ErrNoImageToken
 	}
 	if !now.Before(until) {
-		return User{}, fmt.Errorf("%w: it was valid until %s", ErrExpired, until.UTC().Format(time.RFC3339))
+		return ImageUser{}, fmt.Errorf("%w: it was valid until %s", ErrImageTokenExpired, until.UTC().Format(time.RFC3339))
 	}
 	if certificate.NotAfter.Before(until) {
 		until = certificate.NotAfter
 	}
-	return User{who, certificate, until}, nil
+	return ImageUser{who, certificate, until}, nil
 }

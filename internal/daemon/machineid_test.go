@@ -1,4 +1,4 @@
-package machineid
+package daemon
 
 import (
 	"os"
@@ -16,7 +16,7 @@ func TestMachineIDDigest(t *testing.T) {
 		return path
 	}
 	const one, other = "0123456789abcdef0123456789abcdef", "0123456789abcdef0123456789abcdee"
-	got := digest(file(one + "\n"))
+	got := machineID(file(one + "\n"))
 	if len(got) != 32 || strings.Contains(got, one) || strings.Contains(one, got) {
 		t.Errorf("digest %q", got)
 	}
@@ -30,11 +30,11 @@ func TestMachineIDDigest(t *testing.T) {
 		"first file not yet initialized": {[]string{file("uninitialized\n"), file(one)}, true},
 		"first file empty":               {[]string{file(""), file(one)}, true},
 	} {
-		if again := digest(c.paths...); (again == got) != c.same || again == "" {
+		if again := machineID(c.paths...); (again == got) != c.same || again == "" {
 			t.Errorf("%s: %q, and %q for the first machine", name, again, got)
 		}
 	}
-	if got := digest("/nonexistent", file("\n")); got != "" {
+	if got := machineID("/nonexistent", file("\n")); got != "" {
 		t.Errorf("digest of no id: %q", got)
 	}
 }

@@ -1,9 +1,4 @@
-// Package templatelimit limits the memory and the time that users' templates need. Package
-// text/template has no such limits: a few hundred bytes that double a text again and again fill the
-// memory of a manager.
-//
-// Start with Work.Functions. The caller must refuse loops and recursion itself.
-package templatelimit
+package inputlimit
 
 import (
 	"errors"
@@ -16,17 +11,20 @@ import (
 // The limits of all templates, in bytes. Templates with a short result, such as a tag of logs, have
 // lower ones.
 const (
-	// MaxResult limits the result, because a template can contain a large config many times.
-	MaxResult = 4 << 20
-	// MaxWork limits the size of all texts together that functions receive and return.
-	MaxWork = 32 << 20
+	// MaxTemplateResult limits the result, because a template can contain a large config many times.
+	MaxTemplateResult = 4 << 20
+	// MaxTemplateWork limits the size of all texts together that functions receive and return.
+	MaxTemplateWork = 32 << 20
 )
 
 // ErrTooMuchWork reports that a template has exceeded MaxWork.
-var ErrTooMuchWork = fmt.Errorf("the result is too large: the limit is %d MiB for the texts that functions handle", MaxWork>>20)
+var ErrTooMuchWork = fmt.Errorf("the result is too large: the limit is %d MiB for the texts that functions handle", MaxTemplateWork>>20)
 
-// Work counts the bytes that the functions of one execution of a template receive and return.
-type Work struct {
+// Package text/template has no limits: a few hundred bytes that double a text again and again fill the
+// memory of a manager. Callers must refuse loops and recursion themselves.
+
+// TemplateWork counts the bytes that the functions of one execution of a template receive and return.
+type TemplateWork struct {
 	// Left is the number of bytes that the functions may still handle.
 	Left int
 	// TooLarge is the error of all functions when no bytes are left.
@@ -34,7 +32,7 @@ type Work struct {
 }
 
 // Add counts a number of bytes.
-func (w *Work) Add(bytes int) error {
+func (w *TemplateWork) Add(bytes int) error {
 	if w.Left -= bytes; w.Left < 0 {
 		return w.TooLarge
 	}
@@ -42,7 +40,7 @@ func (w *Work) Add(bytes int) error {
 }
 
 // Count counts the sizes of values as texts.
-func (w *Work) Count(values ...any) error {
+func (w *TemplateWork) Count(values ...any) error {
 	for _, value := range values {
 		text, ok := value.(string)
 		if !ok {
@@ -56,7 +54,7 @@ func (w *Work) Count(values ...any) error {
 }
 
 // Join is like strings.Join, but counts the result before it needs the memory.
-func (w *Work) Join(texts []string, separator string) (string, error) {
+func (w *TemplateWork) Join(texts []string, separator string) (string, error) {
 	for _, text := range texts {
 		if err := w.Add(len(text) + len(separator)); err != nil {
 			return "", err
@@ -66,7 +64,7 @@ func (w *Work) Join(texts []string, separator string) (string, error) {
 }
 
 // Split is like strings.Split, but counts the result before it needs the memory.
-func (w *Work) Split(text, separator string) ([]string, error) {
+func (w *TemplateWork) Split(text, separator string) ([]string, error) {
 	const stringHeaderBytes = 16
 	if err := w.Add(len(text) + strings.Count(text, separator)*stringHeaderBytes); err != nil {
 		return nil, err
@@ -75,7 +73,7 @@ func (w *Work) Split(text, separator string) ([]string, error) {
 }
 
 // Counted returns a function for templates that calls f, and counts the size of its operand.
-func (w *Work) Counted(f func(string) string) func(string) (string, error) {
+func (w *TemplateWork) Counted(f func(string) string) func(string) (string, error) {
 	return func(text string) (string, error) { return f(text), w.Count(text) }
 }
 
@@ -83,7 +81,7 @@ func (w *Work) Counted(f func(string) string) func(string) (string, error) {
 var wideVerb = regexp.MustCompile(`%[^a-zA-Z%]*([*\[]|\d{3})`)
 
 // Functions returns replacements for those functions of text/template that create texts.
-func (w *Work) Functions() template.FuncMap {
+func (w *TemplateWork) Functions() template.FuncMap {
 	limited := func(f func(...any) string) func(...any) (string, error) {
 		return func(values ...any) (string, error) {
 			if err := w.Count(values...); err != nil {
@@ -108,8 +106,8 @@ func (w *Work) Functions() template.FuncMap {
 	}
 }
 
-// Text collects the result of a template.
-type Text struct {
+// TemplateText collects the result of a template.
+type TemplateText struct {
 	strings.Builder
 	// Limit is the largest size of the result in bytes, and TooLarge is the error beyond it.
 	Limit    int
@@ -117,7 +115,7 @@ type Text struct {
 }
 
 // Write implements io.Writer.
-func (t *Text) Write(text []byte) (int, error) {
+func (t *TemplateText) Write(text []byte) (int, error) {
 	if t.Len()+len(text) > t.Limit {
 		return 0, t.TooLarge
 	}

@@ -1,4 +1,4 @@
-package backups
+package backupfile
 
 import (
 	"crypto/sha256"
@@ -11,8 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-
-	"github.com/cuemby/warren/internal/archives/backupfile"
 )
 
 // ErrExists means that a file with this name exists.
@@ -61,7 +59,7 @@ func (w *Writer) begin(to io.Writer, passphrase string) error {
 		return nil
 	}
 	var err error
-	if w.inner, err = backupfile.Encrypt(w.to, passphrase, backupfile.DefaultWork); err != nil {
+	if w.inner, err = Encrypt(w.to, passphrase, DefaultWork); err != nil {
 		return err
 	}
 	w.to = w.inner

@@ -1,4 +1,4 @@
-package gcpacer
+package daemon
 
 import (
 	"testing"

@@ -1,6 +1,4 @@
-// Package machineid identifies the machine on which a daemon runs, so that the managers can find
-// out which agent and which manager share a machine.
-package machineid
+package daemon
 
 import (
 	"bytes"
@@ -14,16 +12,16 @@ import (
 // programs.
 const application = "github.com/cuemby/warren: machine"
 
-// Digest returns a digest of this machine's id. It is empty if the machine has no id.
+// MachineID returns a digest of this machine's id. It is empty if the machine has no id.
 //
 // The id itself must not leave the machine: machine-id(5) asks programs to hash it with a key of
 // their own.
-func Digest() string {
+func MachineID() string {
 	// The second file belongs to D-Bus. It is for systems without systemd.
-	return digest("/etc/machine-id", "/var/lib/dbus/machine-id")
+	return machineID("/etc/machine-id", "/var/lib/dbus/machine-id")
 }
 
-func digest(paths ...string) string {
+func machineID(paths ...string) string {
 	for _, path := range paths {
 		content, err := os.ReadFile(path)
 		if err != nil {

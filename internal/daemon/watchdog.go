@@ -1,11 +1,4 @@
-// Package watchdog makes systemd restart a daemon that hangs, if the daemon's unit sets
-// WatchdogSec.
-//
-// It pings systemd only after the daemon has answered a normal call. The answer proves that the
-// daemon accepts connections, that calls reach their handlers, and that no lock blocks the answer.
-// A simple timer would continue to ping systemd even if the daemon answered no calls. Start with
-// Keep.
-package watchdog
+package daemon
 
 import (
 	"bufio"
@@ -17,14 +10,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/coreos/go-systemd/v22/daemon"
+	systemd "github.com/coreos/go-systemd/v22/daemon"
 )
 
-// Keep pings systemd until ctx ends, as often as the unit requires. Before each ping, Keep calls
+// FeedWatchdog pings systemd until ctx ends, as often as the unit requires. Before each ping, it calls
 // the daemon itself: it sends an empty request for this procedure to the daemon's unix socket, and
 // waits for the answer. Keep returns immediately if the unit has no watchdog.
-func Keep(ctx context.Context, socket, procedure string, logger *slog.Logger) {
-	within, err := daemon.SdWatchdogEnabled(false)
+func FeedWatchdog(ctx context.Context, socket, procedure string, logger *slog.Logger) {
+	within, err := systemd.SdWatchdogEnabled(false)
 	if err != nil {
 		logger.Warn("cannot read the watchdog interval from systemd", "error", err)
 	}
@@ -33,11 +26,11 @@ func Keep(ctx context.Context, socket, procedure string, logger *slog.Logger) {
 	}
 	ask := func(ctx context.Context) error { return call(ctx, socket, procedure) }
 	ping := func() {
-		if _, err := daemon.SdNotify(false, daemon.SdNotifyWatchdog); err != nil {
+		if _, err := systemd.SdNotify(false, systemd.SdNotifyWatchdog); err != nil {
 			logger.Warn("cannot notify systemd's watchdog", "error", err)
 		}
 	}
-	keep(ctx, within/tries, ask, ping, logger)
+	feedWatchdog(ctx, within/tries, ask, ping, logger)
 }
 
 // tries is how many calls Keep starts in the time after which systemd restarts a silent daemon.
@@ -45,7 +38,7 @@ func Keep(ctx context.Context, socket, procedure string, logger *slog.Logger) {
 // answer still proves that the daemon works.
 const tries = 3
 
-func keep(ctx context.Context, every time.Duration, ask func(context.Context) error, ping func(), logger *slog.Logger) {
+func feedWatchdog(ctx context.Context, every time.Duration, ask func(context.Context) error, ping func(), logger *slog.Logger) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	ticker := time.NewTicker(every)

@@ -1,4 +1,4 @@
-package watchdog
+package daemon
 
 import (
 	"context"
@@ -34,7 +34,7 @@ func TestWatchdogPingsWhileDaemonAnswers(t *testing.T) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			keep(ctx, time.Second, ask, func() { pings.Add(1) }, slog.New(slog.DiscardHandler))
+			feedWatchdog(ctx, time.Second, ask, func() { pings.Add(1) }, slog.New(slog.DiscardHandler))
 		}()
 		time.Sleep(2500 * time.Millisecond)
 		synctest.Wait()
@@ -82,7 +82,7 @@ func TestWatchdogAcceptsSlowAnswers(t *testing.T) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			keep(ctx, every, ask, ping, slog.New(slog.DiscardHandler))
+			feedWatchdog(ctx, every, ask, ping, slog.New(slog.DiscardHandler))
 		}()
 		time.Sleep(10 * time.Minute)
 		ping()

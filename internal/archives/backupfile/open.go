@@ -1,12 +1,10 @@
-package backups
+package backupfile
 
 import (
 	"crypto/sha256"
 	"encoding/hex"
 	"hash"
 	"io"
-
-	"github.com/cuemby/warren/internal/archives/backupfile"
 )
 
 // Reader reads a backup and decrypts it if necessary.
@@ -24,7 +22,7 @@ type Reader struct {
 func Open(from io.Reader, ask func() (string, error)) (*Reader, error) {
 	r := &Reader{sum: sha256.New()}
 	var err error
-	r.from, r.Encrypted, err = backupfile.Decrypt(io.TeeReader(from, io.MultiWriter(r.sum, (*counter)(&r.size))), ask)
+	r.from, r.Encrypted, err = Decrypt(io.TeeReader(from, io.MultiWriter(r.sum, (*counter)(&r.size))), ask)
 	if err != nil {
 		return nil, err
 	}
