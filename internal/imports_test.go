@@ -123,25 +123,25 @@ func TestOnlyManagerImportsItsAPI(t *testing.T) {
 }
 
 // Control loops communicate only through the cluster's state, so the package of one loop must not
-// import that of another. The name of a loop is also the name of its package.
+// import that of another.
 func TestControlLoopsNeverImportEachOther(t *testing.T) {
-	loops, found := map[string]bool{}, 0
-	for _, l := range loops.New(loops.Dependencies{}) {
-		loops[module+"internal/manager/"+l.Declare().Name] = true
+	const folder = "internal/manager/loops"
+	isLoop := func(importPath string) bool {
+		name, found := folderIn(folder, importPath)
+		return found && name != "runner" && name != "looptest"
 	}
+	found := 0
 	for _, p := range packages(t) {
-		if !loops[p.ImportPath] {
+		if !isLoop(p.ImportPath) {
 			continue
 		}
 		found++
-		for _, imported := range p.Imports {
-			if loops[imported] {
-				t.Errorf("%s imports %s", p.ImportPath, imported)
-			}
+		if i := slices.IndexFunc(p.Imports, isLoop); i >= 0 {
+			t.Errorf("%s imports %s", p.ImportPath, p.Imports[i])
 		}
 	}
-	if found != len(loops) {
-		t.Errorf("found the packages of %d control loops, want %d", found, len(loops))
+	if want := len(loops.New(loops.Dependencies{})); found != want {
+		t.Errorf("%s has %d packages of control loops, want %d", folder, found, want)
 	}
 }
 
