@@ -21,6 +21,7 @@ test-all: test ## Run "make test", and then all other stories, the race detector
 
 test-rest: can-run
 	@$(call timed,other stories,$(MAKE) test-stories test-debian13 test-demo compile-race test-simulation packages-lint lint)
+	@$(call timed,drill,$(MAKE) test-drill)
 	@$(call timed,race detector,$(MAKE) test-race)
 	@./test/report.sh quick units stories debian13 simulation race
 

@@ -21,7 +21,7 @@ jobs:
         run:
           # Together, the first five are "make test-all".
           - make test
-          - make test-stories test-debian13 test-demo
+          - make test-stories test-debian13 test-demo test-drill
           - make test-race
           - make test-simulation
           - make lint packages-lint
