@@ -27,11 +27,11 @@ var programs = []string{"internal/manager", "internal/agent", "internal/ctl", "i
 // place.
 var guarded = map[string][]string{
 	"github.com/containerd/containerd": {"internal/agent/runtime", "internal/agent/images", "internal/registry/registryhosts", "test/"},
-	"github.com/hashicorp/raft":        {"internal/manager/state/consensus", "internal/manager/state", "internal/manager/state/rafttransport", "test/bench"},
+	"github.com/hashicorp/raft":        {"internal/manager/state", "test/bench"},
 	"github.com/cilium/statedb":        {"internal/manager/state"},
 	"github.com/alecthomas/kong":       {"cmd/warrenctl", "internal/ctl", "packaging/document", "internal/daemon/daemonflags"},
-	"github.com/prometheus/":           {"internal/daemon/metrics", "internal/manager/telemetry/metrics", "internal/agent/telemetry/metrics", "internal/ingress/metrics"},
-	"go.opentelemetry.io/":             {"internal/daemon/tracing", "internal/manager/telemetry/traces", "internal/agent/telemetry/traces", "internal/agent/logs/logforward", "test/"},
+	"github.com/prometheus/":           {"internal/daemon/metrics", "internal/manager/telemetry", "internal/agent/telemetry", "internal/ingress/metrics"},
+	"go.opentelemetry.io/":             {"internal/daemon/tracing", "internal/manager/telemetry", "internal/agent/telemetry", "internal/agent/logs", "test/"},
 	"golang.zx2c4.com/wireguard":       {"internal/agent/overlay/wireguard", "internal/agent/overlay", "test/"},
 	"github.com/google/nftables":       {"internal/agent/overlay/rules/nft", "internal/agent/overlay/rules/iptables", "test/"},
 	"github.com/coreos/go-iptables":    {"internal/agent/overlay/rules/iptables"},

@@ -124,7 +124,8 @@ func (c *ClusterJoin) token(stdin io.Reader) (tokens.Join, error) {
 	case c.Token == "-":
 		text, err = io.ReadAll(io.LimitReader(stdin, maxTokenBytes))
 	case c.Token == "":
-		return tokens.Join{}, failure.Usagef("no join token: give --token, --token-file or WARREN_JOIN_TOKEN; `warrenctl cluster join-token worker` on a manager prints the whole command")
+		return tokens.Join{}, failure.Usagef("no join token: give --token, --token-file or WARREN_JOIN_TOKEN; " +
+			"`warrenctl cluster join-token worker` on a manager prints the whole command")
 	default:
 		text = []byte(c.Token)
 	}

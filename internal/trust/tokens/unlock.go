@@ -68,7 +68,8 @@ func (k UnlockKey) checksum() []byte {
 func ParseUnlockKey(text string) (UnlockKey, error) {
 	text = strings.TrimSpace(text)
 	if len(text) < len(unlockPrefix) || !strings.EqualFold(text[:len(unlockPrefix)], unlockPrefix) {
-		return UnlockKey{}, fmt.Errorf("%w: unlock keys begin with %s, and `warrenctl cluster unlock-key` on an unlocked manager prints the key", ErrNoUnlockKey, unlockPrefix)
+		return UnlockKey{}, fmt.Errorf("%w: unlock keys begin with %s, "+
+			"and `warrenctl cluster unlock-key` on an unlocked manager prints the key", ErrNoUnlockKey, unlockPrefix)
 	}
 	decoded, err := encoding.DecodeString(strings.ToLower(text[len(unlockPrefix):]))
 	if err == nil && len(decoded) == unlockSecretBytes+checksumBytes {

@@ -44,7 +44,9 @@ type observedLoop struct {
 func newTestCluster(tb testing.TB, t tester, objects ...state.Object) *testCluster {
 	store := statetest.New(tb, objects...)
 	r := &testCluster{t: t, store: store, log: statetest.NewProposer(store), now: statetest.Epoch, loops: map[string]*observedLoop{}}
-	for _, l := range []runner.Loop{replicas.New(statetest.Counter("r")), rollout.New(statetest.Counter("u"), time.Time{}), scheduler.New(statetest.Counter("v"))} {
+	for _, l := range []runner.Loop{
+		replicas.New(statetest.Counter("r")), rollout.New(statetest.Counter("u"), time.Time{}), scheduler.New(statetest.Counter("v")),
+	} {
 		at, feed := store.Watch()
 		l.Reset(at)
 		r.loops[l.Declare().Name] = &observedLoop{l, feed}

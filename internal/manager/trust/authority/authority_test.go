@@ -169,10 +169,12 @@ func TestJoinRefusesInvalidTokenOrRequest(t *testing.T) {
 		words   []string
 	}{
 		{"without a token", "", request(t, key, now), now, ErrToken, []string{"`warrenctl cluster join-token worker`"}},
-		{"with a wrong secret", altered(func(t *tokens.Join) { t.Secret[0] ^= 1 }), request(t, key, now), now, ErrToken, []string{"`warrenctl cluster join-token worker`"}},
+		{"with a wrong secret", altered(func(t *tokens.Join) { t.Secret[0] ^= 1 }), request(t, key, now), now,
+			ErrToken, []string{"`warrenctl cluster join-token worker`"}},
 		{"with the worker's secret as a manager", altered(func(t *tokens.Join) { t.Role = manager }), request(t, key, now), now, ErrToken, nil},
 		{"with another cluster's token", other.token(agent), request(t, key, now), now, ErrToken, []string{"another cluster"}},
-		{"with this cluster's secret and another CA", altered(func(t *tokens.Join) { t.Digest = IssuerDigest(other.kept()) }), request(t, key, now), now, ErrToken, nil},
+		{"with this cluster's secret and another CA", altered(func(t *tokens.Join) { t.Digest = IssuerDigest(other.kept()) }),
+			request(t, key, now), now, ErrToken, nil},
 		{"after it expired", good, request(t, key, now.Add(8*24*time.Hour)), now.Add(8 * 24 * time.Hour), ErrTokenExpired, []string{"create a new one"}},
 		{"with an old request", good, late, now.Add(6 * time.Minute), pki.ErrClock, []string{"set the clocks"}},
 		{"with a changed request", good, tampered, now, pki.ErrRequest, nil},

@@ -45,7 +45,8 @@ func (a *Authority) CreateToken(ctx context.Context, role warrenv1.Role, ttl tim
 			changed.OneTimeTokens = append(changed.OneTimeTokens, &statev1.JoinToken{Role: role, Hash: token.Hash(), ExpiresAt: timestamppb.New(expires)})
 		})
 		if valid >= maxOneTimeTokens {
-			return tokens.Join{}, time.Time{}, refusal.Errorf(refusal.Full, "there are %d one-time join tokens that have not expired: give them a shorter --ttl, or revoke all of them with `warrenctl cluster join-token --rotate`", valid)
+			return tokens.Join{}, time.Time{}, refusal.Errorf(refusal.Full, "there are %d one-time join tokens that have not expired: "+
+				"give them a shorter --ttl, or revoke all of them with `warrenctl cluster join-token --rotate`", valid)
 		}
 		results, err := a.proposer.Propose(ctx, t)
 		if err != nil {
