@@ -80,7 +80,8 @@ func TestEveryDurationFlagExplainsInvalidValues(t *testing.T) {
 // or text for other programs. A command that shows objects must support -o json and -o yaml, so do
 // not add it to this list.
 var says = []string{
-	"service create", "service scale", "service rollback", "service pause", "service resume", "service abort", "service promote", "service rm",
+	"service create", "service scale", "service rollback", "service accept",
+	"service pause", "service resume", "service abort", "service promote", "service rm",
 	"job run", "job rerun", "job stop", "job rm",
 	"node update", "node drain", "node stop-tasks", "node pause", "node activate", "node rotate-key", "node rm", "network create", "network rm", "image rm", "image token", "manager rm",
 	"secret create", "secret update", "secret rm", "config create", "config update", "config rm",
