@@ -407,7 +407,9 @@ func TestCreateServiceFlagErrors(t *testing.T) {
 		{[]string{"--mount", "type=tmpfs,target=/x,tmpfs-opt=sync"}, `--mount type=tmpfs,target=/x,tmpfs-opt=sync: tmpfs-opt: "sync" is not an option of a tmpfs: the options are exec, suid, dev, uid=ID and gid=ID`},
 		{[]string{"--placement-pref", "binpack"}, "--placement-pref binpack: must be spread=LABEL, such as spread=node.labels.zone"},
 		{[]string{"--log-opt", "colour=blue"}, "--log-opt: the log driver has no option colour: its options are max-size and max-file; drivers that send the output to another system, such as syslog, have more"},
-		{[]string{"--log-driver", "gelf", "--log-opt", "gelf-port=1"}, "--log-opt: gelf has no option gelf-port: its options are env, env-regex, gelf-address, gelf-compression-level, gelf-compression-type, labels, labels-regex, max-file, max-size, tag; --log-opt: gelf needs the option gelf-address"},
+		{[]string{"--log-driver", "gelf", "--log-opt", "gelf-port=1"}, "--log-opt: gelf has no option gelf-port: its options are " +
+			"container-name, env, env-regex, gelf-address, gelf-compression-level, gelf-compression-type, labels, labels-regex, " +
+			"max-file, max-lines-per-second, max-size, tag; --log-opt: gelf needs the option gelf-address"},
 		{[]string{"--label", "=v"}, "--label =v: not KEY=VALUE"},
 		{[]string{"--ulimit", "nofile=many"}, `--ulimit nofile=many: "many" is neither a number nor unlimited`},
 		{[]string{"--ulimit", "nofile"}, "--ulimit nofile: must be NAME=SOFT[:HARD], such as nofile=1024:2048"},
