@@ -40,9 +40,9 @@ func TestEachCallHasRow(t *testing.T) {
 	}
 }
 
-// inSource returns the first group of all matches in the source of a package of the manager.
+// inSource returns the first group of all matches in the source of a package below the manager's API.
 func inSource(t *testing.T, folder, pattern string) (found []string) {
-	for _, file := range must(filepath.Glob("../../internal/manager/" + folder + "/*.go")) {
+	for _, file := range must(filepath.Glob("../../internal/manager/api/" + folder + "/*.go")) {
 		if !strings.HasSuffix(file, "_test.go") {
 			for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(string(must(os.ReadFile(file))), -1) {
 				found = append(found, match[1])
