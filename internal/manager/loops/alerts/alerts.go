@@ -65,7 +65,10 @@ func (a *alerts) Declare() runner.Declaration { return declaration }
 
 // Reset implements runner.Loop.
 func (a *alerts) Reset(s state.Snapshot) {
-	*a = alerts{dirty: map[string]bool{}, wakes: map[string]time.Time{}, memory: memory{workingSince{}, map[string]map[sighting]time.Time{}}}
+	*a = alerts{
+		dirty: map[string]bool{}, wakes: map[string]time.Time{},
+		memory: memory{workingSince{}, map[string]map[sighting]time.Time{}, map[string]*remedyChange{}},
+	}
 	for key := range all(s) {
 		a.dirty[key] = true
 	}
@@ -130,6 +133,7 @@ func (a *alerts) Decide(s state.Snapshot, now time.Time) (d runner.Decision) {
 	if len(s.Cluster().GetSpec().GetAlerts()) == 0 {
 		clear(a.working)
 		clear(a.seen)
+		clear(a.remedies)
 		if s.Cluster().GetAlerts() != nil {
 			d.Proposals = []runner.Proposal{{Key: clusterKey, Transaction: write(s.Cluster(), nil, now)}}
 		}

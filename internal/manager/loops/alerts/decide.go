@@ -50,6 +50,9 @@ func decide(f finder, keys []string) (*state.Transaction, map[string]time.Time) 
 		if of := found[keyOf(alert)]; of != nil {
 			of.update(alert)
 		}
+		if alert.GetSolvedAt() != nil {
+			delete(f.remedies, alert.GetKey())
+		}
 		if alert.GetSolvedAt() == nil || len(alert.GetPending())+len(alert.GetPaused()) > 0 {
 			after.Alerts = append(after.Alerts, alert)
 		}
@@ -63,7 +66,7 @@ func decide(f finder, keys []string) (*state.Transaction, map[string]time.Time) 
 			if p.due(f.now) && !known[p.GetKey()] && len(after.GetAlerts()) < maxAlerts {
 				// The remedy and the affected objects are determined when a message is sent.
 				alert := proto.CloneOf(p.Alert)
-				alert.Remedy, alert.Affected, alert.AffectedCount = "", nil, 0
+				alert.Remedy, alert.Affected, alert.AffectedCount = p.storedRemedy(), nil, 0
 				dropMissingReceivers(all, alert)
 				alert.Since, alert.Pending = cmp.Or(p.GetSince(), timestamppb.New(f.now)), receiversOf(all, alert)
 				alert.Incident = incident(cluster, alert.GetKey(), f.now)
@@ -131,6 +134,9 @@ func (f *findings) update(alert *warrenv1.Alert) {
 	case alert.GetState() == condition.Degraded && isOutage(p.GetState()) && p.due(f.now),
 		alert.GetHappenedAt() != nil && p.GetHappenedAt().AsTime().After(alert.GetHappenedAt().AsTime()):
 		alert.AbsentSince, alert.State, alert.HappenedAt = nil, p.GetState(), p.GetHappenedAt()
+		alert.Informed, alert.Pending = told, receivers
+	case f.hasNewRemedy(p, alert):
+		alert.AbsentSince, alert.Remedy = nil, p.GetRemedy()
 		alert.Informed, alert.Pending = told, receivers
 	default: // alerts of earlier versions have neither of these fields
 		alert.AbsentSince, alert.State, alert.HappenedAt = nil, cmp.Or(alert.GetState(), p.GetState()), p.GetHappenedAt()

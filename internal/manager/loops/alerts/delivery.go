@@ -41,6 +41,11 @@ func Prepare(s state.Snapshot, t *state.Transaction, receiver string, now time.T
 			}
 			described = p.describe(stored)
 			stored.Problem = p.GetProblem() // the message about the solution repeats it
+			// A receiver that is not pending has the stored remedy, and the loop must notice a change.
+			done := func(r string) bool { return !slices.Contains(stored.GetPending(), r) }
+			if !slices.ContainsFunc(receiversOf(s.Cluster().GetSpec().GetAlerts(), stored), done) {
+				stored.Remedy = p.storedRemedy()
+			}
 			if isOutage(p.GetState()) {
 				stored.State = p.GetState()
 			}
@@ -65,11 +70,12 @@ func (b Batch) Record(s state.Snapshot, t *state.Transaction, accepted int, fail
 			}
 		}
 		for _, alert := range c.GetAlerts().GetAlerts() {
-			// If the problem was solved, has become worse or has happened again since, another message follows.
+			// If the problem was solved, has become worse, has happened again or has another remedy since,
+			// another message follows.
 			sent := slices.ContainsFunc(b.stored[:accepted], func(a *warrenv1.Alert) bool {
 				worse := isOutage(alert.GetState()) && !isOutage(a.GetState())
 				return a.GetKey() == alert.GetKey() && proto.Equal(a.GetSolvedAt(), alert.GetSolvedAt()) && !worse &&
-					proto.Equal(a.GetHappenedAt(), alert.GetHappenedAt())
+					proto.Equal(a.GetHappenedAt(), alert.GetHappenedAt()) && a.GetRemedy() == alert.GetRemedy()
 			})
 			if sent {
 				alert.Pending, alert.Informed = without(alert.GetPending(), b.receiver), without(alert.GetInformed(), b.receiver)

@@ -17,6 +17,8 @@ type memory struct {
 	working workingSince
 	// seen contains since when the loop has seen each problem, by the key of its object.
 	seen map[string]map[sighting]time.Time
+	// remedies contains the changes of remedies, by the key of the open alert.
+	remedies map[string]*remedyChange
 }
 
 // sighting identifies a problem that has not changed.

@@ -30,6 +30,8 @@ type problem struct {
 	from time.Time
 	// planned and secondary are as in condition.Problem.
 	planned, secondary bool
+	// repeatable is set if the alert is repeated when the remedy changes.
+	repeatable bool
 }
 
 func (p *problem) due(now time.Time) bool { return p != nil && !p.from.IsZero() && !now.Before(p.from) }
@@ -167,6 +169,7 @@ func (f *findings) service(service *warrenv1.Service) {
 	paused := f.pausedRollout(service, p, c)
 	if wrong := f.ServiceProblem(service, p, worked); wrong != nil {
 		stuck := f.add("stuck", "service %s %s%s", name, verb(wrong.GetState()), because(wrong.GetReason()))
+		stuck.repeatable = true
 		if f.watch(stuck, *wrong); paused {
 			stuck.from = time.Time{}
 		}
