@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/rules/placement"
@@ -63,7 +64,7 @@ func (s Judge) judgeService(service *warrenv1.Service, p *warrenv1.ServiceProgre
 	case p.GetDesired() == 0:
 		return s.withoutTasks(service)
 	case p.GetRunning() == 0 && progress.Completed(s.Snapshot, service):
-		return s.condition(Completed, changed, nil)
+		return s.condition(Completed, cmp.Or(lastSuccess(slots), changed), nil)
 	}
 	v := s.surveyOf(service, p, slots)
 	c := s.condition(v.decide())
@@ -73,21 +74,58 @@ func (s Judge) judgeService(service *warrenv1.Service, p *warrenv1.ServiceProgre
 	return c
 }
 
-// withoutTasks returns the condition of a service that needs no task. This is a problem only for a
-// global service whose nodes are down.
-func (s Judge) withoutTasks(service *warrenv1.Service) *warrenv1.Condition {
-	changed := service.GetMeta().GetUpdatedAt().AsTime()
-	rules, err := placement.Compile(service.GetSpec().GetPlacement())
-	if !specs.IsGlobal(service.GetSpec()) || err != nil {
-		return s.condition(Working, changed, because("has no replicas", ""))
-	}
-	for n := range s.Nodes() {
-		if name := s.NodeName(n.GetMeta().GetId()); isDown(n) && rules.Admits(n) {
-			return s.condition(Down, n.GetStatus().GetSince().AsTime(),
-				because("can run only on nodes that are down, such as "+name, "see `warrenctl why node "+name+"`"))
+// lastSuccess returns when a program in the slots has last ended with exit code 0, or the zero time.
+func lastSuccess(slots []slot.Slot) (at time.Time) {
+	for i := range slots {
+		for _, t := range slots[i].Ended {
+			if t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_COMPLETE {
+				at = times.Later(at, t.GetStatus().GetSince().AsTime())
+			}
 		}
 	}
+	return at
+}
+
+// withoutTasks returns the condition of a service that needs no task. This is a problem only for a
+// global service: see nowhereCause.
+func (s Judge) withoutTasks(service *warrenv1.Service) *warrenv1.Condition {
+	changed := service.GetMeta().GetUpdatedAt().AsTime()
+	if !specs.IsGlobal(service.GetSpec()) {
+		return s.condition(Working, changed, because("has no replicas", ""))
+	}
+	if c, wrong := s.nowhereCause(service); wrong {
+		return s.condition(Down, time.Unix(0, c.at), causes{c}.listFor(service))
+	}
 	return s.condition(Working, changed, because("has no node to run on", ""))
+}
+
+// nowhereCause returns why a global service has no tasks, and whether this is a problem: its nodes are
+// down, or no node meets one of its constraints. Nodes that a user has drained are no problem.
+func (s Judge) nowhereCause(service *warrenv1.Service) (c cause, wrong bool) {
+	rules, err := placement.Compile(service.GetSpec().GetPlacement())
+	if err != nil {
+		return c, false
+	}
+	nodes := slices.Collect(s.Nodes())
+	for _, n := range nodes {
+		if name := s.NodeName(n.GetMeta().GetId()); isDown(n) && rules.Admits(n) {
+			return cause{
+				rank: nodeDown, at: n.GetStatus().GetSince().AsTime().UnixNano(),
+				message: "can run only on nodes that are down, such as " + name, remedy: "see `warrenctl why node " + name + "`",
+			}, true
+		}
+	}
+	for _, constraint := range service.GetSpec().GetPlacement().GetConstraints() {
+		one, err := placement.Compile(&warrenv1.Placement{Constraints: []string{constraint}})
+		if err == nil && !slices.ContainsFunc(nodes, one.Admits) {
+			return cause{
+				rank: noNodeFits, at: service.GetMeta().GetUpdatedAt().AsTime().UnixNano(),
+				message: "no node meets the constraint " + constraint,
+				remedy:  strings.ReplaceAll(s.constraintRemedy(constraint), "{service}", service.GetSpec().GetName()),
+			}, true
+		}
+	}
+	return c, false
 }
 
 func isDown(n *warrenv1.Node) bool {
@@ -101,6 +139,7 @@ type survey struct {
 	progress *warrenv1.ServiceProgress
 
 	available int       // the slots with a task that does its work, or has done it
+	reachable int       // those of them whose task other nodes can reach
 	working   time.Time // when the last of these tasks started to work
 	abandoned int       // the slots whose programs have failed and are not started again
 	// A gap is a slot that has had a working task, or has failed, and has no working task now. These
@@ -146,6 +185,9 @@ func (v *survey) works(t *warrenv1.Task) bool {
 
 func (v *survey) addWorking(in *slot.Slot, t *warrenv1.Task) {
 	v.available++
+	if !v.overlayFault(t).GetConfirmed() {
+		v.reachable++
+	}
 	status := t.GetStatus()
 	v.working = times.Later(v.working, times.Later(status.GetStartedAt().AsTime(), status.GetHealth().GetSince().AsTime()))
 	v.working = times.Later(v.working, workingSince(v.Node(t.GetNodeId()))) // the task may have outlived an outage
@@ -200,7 +242,7 @@ func (v *survey) addMissing(in *slot.Slot) {
 	}
 	since, gap := v.failingSince(in), !v.ends() && v.hasStarted(in)
 	for _, c := range found {
-		if v.isFault(c, since) {
+		if v.isFault(c, since) || c.rank == noNodeFits && lostPredecessor(in) != nil {
 			v.faults.add(c)
 			gap = true
 		} else {

@@ -109,6 +109,13 @@ func TestServiceCondition(t *testing.T) {
 		"program has failed":  {objects: []state.Object{statetest.Replicated("web", 1, noRestart), web("a", 1, ended(failed, time.Minute))}, want: "failed: web.1: exit code 1"},
 		"crashes are over":    {objects: []state.Object{one, web("a", 1, crashed(30*time.Second, 20*time.Second, 10*time.Second))}, want: "working: "},
 		"global without node": {objects: []state.Object{statetest.Global("web", onlyOn("n2"))}, want: "down: can run only on nodes that are down"},
+		"global with wrong constraint": {
+			objects: []state.Object{statetest.Global("web", onlyOn("n3"))}, want: "down: no node meets the constraint node.hostname==n3",
+		},
+		"only node is lost": {
+			objects: []state.Object{statetest.Replicated("web", 1, onlyOn("n2")), web("a", 1, onDownNode, ended(lost, time.Second)), web("b", 1, notReady(""))},
+			want:    "down: web.1: no node fits; node n2 is down", valid: 9 * time.Second,
+		},
 		"lost task is replaced": {
 			objects: []state.Object{one, web("a", 1, onDownNode, ended(lost, time.Second)), web("b", 1, starts)},
 			want:    "down: web.1: was lost with node n2, and its replacement is preparing", since: time.Second,
@@ -176,7 +183,6 @@ func affected(c *warrenv1.Condition) string {
 
 // The condition of a stack's service must not name the services of other stacks.
 func TestDownServiceAffectsDependents(t *testing.T) {
-	shop := &warrenv1.Stack{Meta: &warrenv1.Meta{Id: "shop"}}
 	j := judge(t, shop,
 		statetest.Replicated("db", 1, inStack("shop"), dependsOn("web")), statetest.Task("d", "db", 1, "n2"),
 		statetest.Replicated("api", 1, inStack("shop"), dependsOn("db")), statetest.Task("a", "api", 1, "n1"),

@@ -3,8 +3,12 @@ package condition
 import (
 	"fmt"
 	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/model/specs"
+	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -12,34 +16,47 @@ import (
 // it as p, and otherwise nil.
 func (s Judge) OfService(service *warrenv1.Service, p *warrenv1.ServiceProgress) *warrenv1.Condition {
 	s.own(service, p)
-	of := s.withDependencies(service)
-	c := &warrenv1.Condition{ // a copy that the caller may change; proto.Clone is too slow for lists
-		State: of.GetState(), Reason: of.GetReason(), Remedy: of.GetRemedy(), Since: of.GetSince(),
-		ValidUntil: of.GetValidUntil(), Stopped: of.GetStopped(),
-	}
-	if c.GetState() == Down || c.GetState() == Failed {
-		affect(c, s.affectedServices(slices.DeleteFunc(s.dependents(service), s.downByItself)))
-	}
-	return c
+	return changed(s.withDependencies(service), func(c *warrenv1.Condition) {
+		if c.GetState() == Down || c.GetState() == Failed {
+			affect(c, s.affectedServices(slices.DeleteFunc(s.dependents(service), s.downByItself)))
+		}
+	})
 }
 
 // withDependencies returns the condition of a service without the objects that it affects. The
 // caller must not change the result.
 func (s Judge) withDependencies(service *warrenv1.Service) *warrenv1.Condition {
 	own := s.own(service, nil)
-	if own.GetState() != Working && own.GetState() != Changing || service.GetRemoving() {
+	state := own.GetState()
+	if state != Working && state != Changing && state != Degraded || service.GetRemoving() {
 		return own
 	}
-	root := s.BrokenDependency(service)
+	root, recovered := s.dependencies(service)
 	if root == nil {
+		if state == Working && recovered.After(own.GetSince().AsTime()) {
+			return changed(own, func(c *warrenv1.Condition) { c.Since = timestamppb.New(recovered) })
+		}
 		return own
 	}
-	state := Degraded
-	if specs.AwaitsDependencies(service) {
+	why := s.dependencyCause(root)
+	if state == Degraded { // a missing dependency can fail all requests, so it comes first
+		return changed(own, func(c *warrenv1.Condition) { c.Reason = why.message + "; " + c.GetReason() })
+	}
+	if state = Degraded; specs.AwaitsDependencies(service) {
 		state = Down
 	}
-	c := s.dependencyCause(root)
-	return s.condition(state, s.own(root, nil).GetSince().AsTime(), because(c.message, c.remedy))
+	return s.condition(state, s.own(root, nil).GetSince().AsTime(), because(why.message, why.remedy))
+}
+
+// changed returns a changed copy of a condition, without the objects that it affects. proto.Clone is too
+// slow for lists.
+func changed(of *warrenv1.Condition, change func(*warrenv1.Condition)) *warrenv1.Condition {
+	c := &warrenv1.Condition{
+		State: of.GetState(), Reason: of.GetReason(), Remedy: of.GetRemedy(), Since: of.GetSince(),
+		ValidUntil: of.GetValidUntil(), Stopped: of.GetStopped(),
+	}
+	change(c)
+	return c
 }
 
 func (s Judge) dependencyCause(root *warrenv1.Service) cause {
@@ -57,10 +74,17 @@ func (s Judge) dependencyCause(root *warrenv1.Service) cause {
 
 // BrokenDependency returns a service that is down or has failed, and that the given service needs,
 // directly or through others. It returns nil if there is none. A service that has started does not
-// need its migrations any more.
+// need its migrations any more, and a service without replicas needs nothing.
 func (s Judge) BrokenDependency(service *warrenv1.Service) *warrenv1.Service {
-	if len(service.GetSpec().GetDependsOn()) == 0 {
-		return nil
+	broken, _ := s.dependencies(service)
+	return broken
+}
+
+// dependencies returns the result of BrokenDependency, or else since when all needed services work.
+func (s Judge) dependencies(service *warrenv1.Service) (broken *warrenv1.Service, working time.Time) {
+	replicated := service.GetSpec().GetReplicated()
+	if len(service.GetSpec().GetDependsOn()) == 0 || replicated != nil && replicated.GetReplicas() == 0 {
+		return nil, working
 	}
 	seen := map[string]bool{service.GetSpec().GetName(): true}
 	for next := []*warrenv1.Service{service}; len(next) > 0; next = next[1:] {
@@ -71,13 +95,15 @@ func (s Judge) BrokenDependency(service *warrenv1.Service) *warrenv1.Service {
 			if other == nil || over || d.GetOptional() || seen[d.GetService()] || !mayName(service, other) {
 				continue
 			}
-			if state := s.own(other, nil).GetState(); state == Down || state == Failed {
-				return other
+			if c := s.own(other, nil); c.GetState() == Down || c.GetState() == Failed {
+				return other, time.Time{}
+			} else if c.GetState() == Working {
+				working = times.Later(working, c.GetSince().AsTime())
 			}
 			seen[d.GetService()], next = true, append(next, other)
 		}
 	}
-	return nil
+	return nil, working
 }
 
 // mayName reports whether the condition of a service may name another service. The users of a stack

@@ -127,6 +127,9 @@ func (s Judge) pendingCause(t *warrenv1.Task) cause {
 		return c
 	}
 	c.rank, c.key, c.message, c.remedy = noNodeFits, text, text, s.placementRemedy(t, why)
+	if n := s.missedNode(t, why.GetPlacement()); n != nil {
+		c.message += "; node " + s.NodeName(n.GetMeta().GetId()) + " is down"
+	}
 	return c
 }
 
@@ -196,6 +199,14 @@ func (s Judge) startingCause(t *warrenv1.Task) cause {
 	}
 	c.rank, c.key = inProgress, status.GetState().String()
 	c.message = "is " + texts.Enum(status.GetState()) + reasonSuffix(status.GetMessage())
+	if status.GetState() == warrenv1.TaskState_TASK_STATE_ASSIGNED {
+		for _, data := range s.copiesOf(t) {
+			if hold := data.GetHold(); hold != nil {
+				c.key += data.GetVolumeName()
+				c.message += fmt.Sprintf("; a %s of volume %s is in progress", texts.Enum(hold.GetOperation()), data.GetVolumeName())
+			}
+		}
+	}
 	return c
 }
 

@@ -3,6 +3,7 @@ package condition
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/model/reason"
@@ -84,4 +85,21 @@ func (s Judge) runtimeDown(t *warrenv1.Task) (c cause, down bool) {
 			": the task cannot be restarted, and `exec` and health checks with a command do not work"
 	}
 	return c, true
+}
+
+// cannotStop reports whether a slot has no running task, and its old task does not stop because
+// containerd does not answer. If so, it also returns the cause.
+func (s Judge) cannotStop(in *slot.Slot) (c cause, is bool) {
+	if slices.ContainsFunc(in.Live, slot.Running) {
+		return c, false
+	}
+	for _, t := range in.Ending {
+		if c, is = s.runtimeDown(t); is {
+			name := s.NodeName(t.GetNodeId())
+			c.rank, c.key = startFailure, "stopping "+name
+			c.message = "cannot stop, because containerd on node " + name + " does not answer"
+			return c, true
+		}
+	}
+	return c, false
 }

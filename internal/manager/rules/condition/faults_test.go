@@ -56,18 +56,23 @@ func TestFaultsOfNodesShowInServices(t *testing.T) {
 		}), statetest.Task("s1", "shop", 1, "good", running),
 		statetest.Replicated("old", 1), statetest.Task("o1", "old", 1, "frozen", running),
 		statetest.Replicated("new", 1), statetest.Task("n1", "new", 1, "frozen", statetest.In(warrenv1.TaskState_TASK_STATE_PREPARING)),
+		statetest.Replicated("saved", 1), statetest.Task("v1", "saved", 1, "frozen", running, statetest.Desired(warrenv1.DesiredState_DESIRED_STATE_SHUTDOWN)),
+		statetest.Replicated("admin", 1, func(s *warrenv1.Service) { s.Spec.Routes = []*warrenv1.Route{{Host: "a.test"}} }),
+		statetest.Task("m1", "admin", 1, "blocked", running),
 	).Snapshot()
 	j := New(s, statetest.Epoch.Add(time.Hour))
 	for name, want := range map[string]struct {
 		state  warrenv1.ConditionState
 		reason string
 	}{
-		"web":  {Degraded, "web.2: node blocked cannot be reached over the overlay"},
-		"db":   {Down, "db.1: node blocked cannot be reached over the overlay"},
-		"api":  {Degraded, "depends on db"},
-		"shop": {Degraded, "blocked: connections that enter there fail"},
-		"old":  {Working, ""},
-		"new":  {Down, "new.1: waits for containerd on node frozen"},
+		"web":   {Degraded, "web.2: node blocked cannot be reached over the overlay"},
+		"db":    {Down, "db.1: node blocked cannot be reached over the overlay"},
+		"api":   {Degraded, "depends on db"},
+		"shop":  {Degraded, "blocked: connections that enter there fail"},
+		"saved": {Down, "saved.1: cannot stop, because containerd on node frozen"},
+		"admin": {Down, "admin.1: node blocked cannot be reached"},
+		"old":   {Working, ""},
+		"new":   {Down, "new.1: waits for containerd on node frozen"},
 	} {
 		if c := j.OfService(s.ServiceByName(name), nil); c.GetState() != want.state || !strings.HasPrefix(c.GetReason(), want.reason) {
 			t.Errorf("%s: got %v, want %v", name, c, want)

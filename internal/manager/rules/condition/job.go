@@ -11,11 +11,7 @@ import (
 
 // wantedOfJob returns what a job should do.
 func wantedOfJob(job *warrenv1.Service, p *warrenv1.ServiceProgress) string {
-	where := texts.Plural(int(p.GetDesired()), "completed task")
-	if specs.IsGlobal(job.GetSpec()) {
-		where = "a completed task on each of " + texts.Plural(int(p.GetDesired()), "node")
-	}
-	return fmt.Sprintf("%s of %s, run %d", where, texts.ShortDigests(job.GetSpec().GetTask().GetContainer().GetImage()), job.GetRevision())
+	return fmt.Sprintf("%s, run %d", wantedTasks(job, p, "completed task", "a completed task"), job.GetRevision())
 }
 
 // actualOfJob returns how far the current run of a job has come.

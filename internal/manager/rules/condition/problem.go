@@ -88,7 +88,12 @@ func (s Judge) ServiceProblem(service *warrenv1.Service, p *warrenv1.ServiceProg
 func (v *survey) patience(own *warrenv1.Condition, worked bool) time.Duration {
 	desired, down := int(v.progress.GetDesired()), own.GetState() == Down
 	switch {
-	case own.GetState() == Failed, desired == 0:
+	case own.GetState() == Failed:
+		return OutageTime
+	case desired == 0:
+		if c, _ := v.nowhereCause(v.service); c.rank == noNodeFits {
+			return placementTime
+		}
 		return OutageTime
 	case len(v.faults) == 0 && v.flaws.only(outOfMemory, programExit, unhealthy) && !down:
 		return 0 // the programs run again: if they keep crashing, slots will be without a task

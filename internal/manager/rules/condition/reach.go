@@ -40,15 +40,29 @@ func (s Judge) unreachable(t *warrenv1.Task) (c cause, is bool) {
 	c = s.newCause(t)
 	c.rank, c.key, c.at = nodeDown, "unreachable "+name, f.GetSince().AsTime().UnixNano()
 	c.message = "node " + name + " cannot be reached over the overlay" + s.since(f.GetSince())
-	c.remedy = s.overlayRemedy(s.Node(t.GetNodeId()))
+	c.remedy = s.allowOverlay(s.Node(t.GetNodeId()))
+	switch copies := s.copiesOf(t); {
+	case t.GetSlot() == 0: // the task of a global service cannot move
+	case len(copies) > 0:
+		c.remedy += "; or move the task with its data: `warrenctl volume move " + copies[0].GetVolumeName() + " --to NODE`"
+	default:
+		c.remedy += "; or start the task on another node: `warrenctl service update " + t.GetServiceName() + " --force`"
+	}
 	return c, true
 }
 
 // cutOff reports whether a serving task does not do its work, because no other node can reach it, and
-// other services depend on it. Without such services, the task may still be useful: it gets the
-// connections that enter through its own node, and its program may need no connections at all.
+// other services depend on it, or all its requests enter through other nodes. Otherwise the task may
+// still be useful: it gets the connections that enter through its own node, and its program may need no
+// connections at all.
 func (s Judge) cutOff(t *warrenv1.Task) bool {
-	return s.overlayFault(t).GetConfirmed() && len(s.indexes().dependents[t.GetServiceName()]) > 0
+	if !s.overlayFault(t).GetConfirmed() {
+		return false
+	}
+	service := s.Service(t.GetServiceId())
+	onlyRoutes := len(service.GetSpec().GetRoutes()) > 0 && len(service.GetEndpoint().GetPorts()) == 0
+	return len(s.indexes().dependents[t.GetServiceName()]) > 0 ||
+		onlyRoutes && s.Node(t.GetNodeId()).GetFacts().GetIngressVersion() == ""
 }
 
 // entranceCauses adds the nodes that accept connections for a service, but can reach none of its tasks.
@@ -75,8 +89,12 @@ func (s Judge) entranceCauses(all *causes, service *warrenv1.Service) {
 }
 
 func (s Judge) overlayRemedy(n *warrenv1.Node) string {
+	return s.allowOverlay(n) + "; until then, remove " + s.NodeName(n.GetMeta().GetId()) + " from your load balancer or DNS"
+}
+
+func (s Judge) allowOverlay(n *warrenv1.Node) string {
 	return fmt.Sprintf("allow %d/udp between %s and the other nodes, also in firewalls in front of the machines; "+
-		"`warrenctl network check` tests all connections; until then, remove %[2]s from your load balancer or DNS",
+		"`warrenctl network check` tests all connections",
 		n.GetStatus().GetOverlay().GetListenPort(), s.NodeName(n.GetMeta().GetId()))
 }
 
@@ -109,14 +127,17 @@ func (s Judge) entering(n *warrenv1.Node) (services []*warrenv1.Service) {
 }
 
 // onlyOverlayFails reports whether the alerts about the overlay of nodes tell everything about a degraded
-// service. This is not so if the service has its own receivers, or if such a node is drained, and
-// therefore has no alerts.
+// service. This is not so if the service has its own receivers, if it has clients and other nodes reach
+// none of its tasks, or if such a node is drained, and therefore has no alerts.
 func (v *survey) onlyOverlayFails() bool {
 	other := func(c cause) bool {
 		kind, _, _ := strings.Cut(c.key, " ")
 		return kind != "firewall" && kind != "unreachable" && kind != "entrance"
 	}
 	if len(v.service.GetSpec().GetAlerts()) > 0 || slices.ContainsFunc(slices.Concat(v.faults, v.flaws), other) {
+		return false
+	}
+	if v.reachable == 0 && len(v.service.GetEndpoint().GetPorts())+len(v.service.GetSpec().GetRoutes()) > 0 {
 		return false
 	}
 	for n := range v.Nodes() {

@@ -150,7 +150,7 @@ var placementRemedies = map[warrenv1.NodeFilter]string{
 	warrenv1.NodeFilter_NODE_FILTER_AGENT_VERSION: "upgrade warren-agent on the nodes: `warrenctl node ls` shows their versions",
 	warrenv1.NodeFilter_NODE_FILTER_SUBNET:        lookAtOverlay,
 	warrenv1.NodeFilter_NODE_FILTER_OVERLAY:       lookAtOverlay,
-	warrenv1.NodeFilter_NODE_FILTER_PORT:          "add a node or scale the service down, because only one task on each node can use the port; or publish another port: `warrenctl service update {service} --publish-add PORT:TARGET`",
+	warrenv1.NodeFilter_NODE_FILTER_PORT:          "add a node or scale the service down, because only one task on each node can use the port; or publish another port instead: `warrenctl service update {service} --publish-rm PORT:TARGET --publish-add NEW:TARGET`",
 	warrenv1.NodeFilter_NODE_FILTER_CPU:           "reserve less CPU (`warrenctl service update {service} --reserve-cpu CPUS`), scale a service down, or add a node",
 	warrenv1.NodeFilter_NODE_FILTER_MEMORY:        "reserve less memory (`warrenctl service update {service} --reserve-memory SIZE`), scale a service down, or add a node",
 	warrenv1.NodeFilter_NODE_FILTER_DEVICES:       "reserve fewer devices (`warrenctl service update {service} --generic-resource-add KIND=COUNT`), scale a service down, or add a node with such devices: `warrenctl node describe NODE` shows the devices of a node, which come from its CDI files",
@@ -283,4 +283,18 @@ func (s Judge) closedNodes(t *warrenv1.Task) []*warrenv1.Node {
 	}
 	rules = rules.ForImage(s.Revision(t.GetServiceId(), t.GetRevision()).GetImagePlatforms())
 	return slices.DeleteFunc(slices.Collect(s.Nodes()), func(n *warrenv1.Node) bool { return placement.Open(n) || !rules.Admits(n) })
+}
+
+// missedNode returns a node that is down, and that the placement of a waiting task allows, or nil. It
+// also returns nil if the task waits for the node of its volumes, which its reason names.
+func (s Judge) missedNode(t *warrenv1.Task, p *warrenv1.PlacementReason) *warrenv1.Node {
+	notReady := func(r *warrenv1.RefusedNodes) bool { return r.GetFilter() == warrenv1.NodeFilter_NODE_FILTER_READY }
+	if p.GetVolume() != "" || !slices.ContainsFunc(p.GetRefused(), notReady) {
+		return nil
+	}
+	closed := s.closedNodes(t)
+	if i := slices.IndexFunc(closed, isDown); i >= 0 {
+		return closed[i]
+	}
+	return nil
 }

@@ -100,7 +100,7 @@ func (s Judge) scheduleCauses(schedule *warrenv1.Schedule) causes {
 		if s.Service(last.GetServiceId()) != nil {
 			remedy = fmt.Sprintf("see what happened: `warrenctl why %s` and `warrenctl job logs %[1]s`; then run it again: `warrenctl schedule run %s`", last.GetServiceName(), name)
 		}
-		all.add(cause{rank: programExit, key: "failed", message: message, remedy: remedy})
+		all.add(cause{rank: programExit, key: "failed", message: message, remedy: remedy, at: last.GetEndedAt().AsTime().UnixNano()})
 	}
 	if runs := schedule.GetRuns(); len(runs) > 0 && runs[len(runs)-1].GetState() == runSkipped {
 		run := runs[len(runs)-1]

@@ -34,11 +34,17 @@ func wantedOf(service *warrenv1.Service, p *warrenv1.ServiceProgress) string {
 	if specs.IsJob(service.GetSpec()) {
 		return wantedOfJob(service, p)
 	}
-	where := texts.Plural(int(p.GetDesired()), "replica")
+	return fmt.Sprintf("%s, revision %d", wantedTasks(service, p, "replica", "a task"), service.GetRevision())
+}
+
+// wantedTasks returns how many tasks of which image a service should have. `replica` is the noun for the
+// tasks of a replicated service, and `task` names one task of a global service.
+func wantedTasks(service *warrenv1.Service, p *warrenv1.ServiceProgress, replica, task string) string {
+	n, image := int(p.GetDesired()), texts.ShortDigests(service.GetSpec().GetTask().GetContainer().GetImage())
 	if specs.IsGlobal(service.GetSpec()) {
-		where = "a task on each of " + texts.Plural(int(p.GetDesired()), "node")
+		return fmt.Sprintf("%s of %s on each node that fits (%s)", task, image, texts.Plural(n, "node"))
 	}
-	return fmt.Sprintf("%s of %s, revision %d", where, texts.ShortDigests(service.GetSpec().GetTask().GetContainer().GetImage()), service.GetRevision())
+	return texts.Plural(n, replica) + " of " + image
 }
 
 func actualOf(service *warrenv1.Service, p *warrenv1.ServiceProgress) string {
@@ -103,6 +109,11 @@ func (s Judge) serviceCauses(service *warrenv1.Service, p *warrenv1.ServiceProgr
 			}
 		}
 	}
+	if p.GetDesired() == 0 && specs.IsGlobal(service.GetSpec()) && !specs.JobEnded(service) {
+		if c, wrong := s.nowhereCause(service); wrong {
+			all.add(c)
+		}
+	}
 	s.rolloutCauses(&all, service, p.GetRunsToEnd())
 	for i := range slots {
 		for _, t := range slots[i].Live {
@@ -144,6 +155,10 @@ func (s Judge) serviceCauses(service *warrenv1.Service, p *warrenv1.ServiceProgr
 
 // slotCauses adds the problems of one slot of a service.
 func (s Judge) slotCauses(all *causes, service *warrenv1.Service, in *slot.Slot) {
+	if c, is := s.cannotStop(in); is {
+		all.add(c)
+		return
+	}
 	current := slices.IndexFunc(in.Live, func(t *warrenv1.Task) bool { return t.GetRevision() == service.GetRevision() })
 	before := slices.IndexFunc(in.Live, func(t *warrenv1.Task) bool { return t.GetRevision() != service.GetRevision() })
 	waiting := slices.IndexFunc(in.Live, slot.Unassigned)
@@ -432,7 +447,8 @@ func (s Judge) endpointCauses(all *causes, service *warrenv1.Service) {
 			all.add(cause{
 				rank: surroundings, key: "port " + port, objects: []string{s.NodeName(n.GetMeta().GetId())}, noun: "node",
 				message: fmt.Sprintf("the published port %s is %s's, and leads there and not to the service", port, program),
-				remedy:  fmt.Sprintf("stop that program there, or publish another port: `warrenctl service update %s --publish-add PORT:TARGET`", service.GetSpec().GetName()),
+				remedy: "stop that program there, or publish another port instead: `warrenctl service update " +
+					service.GetSpec().GetName() + " --publish-rm PORT:TARGET --publish-add NEW:TARGET`",
 			})
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
@@ -11,8 +12,38 @@ import (
 )
 
 // OfStack returns the condition of a stack: that of its worst service. But a stack is only degraded
-// while one of its other services works. The runs of schedules do not count.
+// while one of its other services works, or if only the last run of one of its schedules has failed.
 func (s Judge) OfStack(stack *warrenv1.Stack) *warrenv1.Condition {
+	c := s.ofServices(stack)
+	if specs.IsProblem(c.GetState()) || stack.GetRemoving() {
+		return c
+	}
+	if failed := s.failedSchedules(stack); len(failed) > 0 {
+		degraded := s.fromCauses(failed, time.Time{})
+		degraded.ValidUntil = c.GetValidUntil()
+		return degraded
+	}
+	return c
+}
+
+// failedSchedules returns a cause for each schedule of a stack whose last run has failed.
+func (s Judge) failedSchedules(stack *warrenv1.Stack) (all causes) {
+	for schedule := range s.Schedules() {
+		if schedule.GetSpec().GetLabels()[specs.StackLabel] != stack.GetMeta().GetId() {
+			continue
+		}
+		for _, c := range s.scheduleCauses(schedule) {
+			if c.key == "failed" {
+				c.state, c.message = Degraded, "schedule "+schedule.GetMeta().GetId()+": "+c.message
+				all = append(all, c)
+			}
+		}
+	}
+	return all
+}
+
+// ofServices returns the condition that its services give a stack.
+func (s Judge) ofServices(stack *warrenv1.Stack) *warrenv1.Condition {
 	changed := stack.GetMeta().GetUpdatedAt().AsTime()
 	services := s.servicesOf(stack)
 	if stack.GetRemoving() {
@@ -47,17 +78,58 @@ func (s Judge) ExplainStack(stack *warrenv1.Stack) *warrenv1.ExplainResponse {
 		Object: warrenv1.EventObject_EVENT_OBJECT_STACK, Id: name, Name: name, Condition: s.OfStack(stack),
 		Wanted: fmt.Sprintf("%s, deploy %d", texts.Plural(len(services), "service"), stack.GetDeploy()),
 	}
-	slices.SortStableFunc(services, func(a, b *warrenv1.Service) int { return s.compare(b, a) })
+	slices.SortFunc(services, func(a, b *warrenv1.Service) int {
+		return cmp.Or(s.compare(b, a), cmp.Compare(a.GetSpec().GetName(), b.GetSpec().GetName()))
+	})
+	working, same := 0, map[string]*warrenv1.Cause{} // services with the same state and reason share a cause
+	var rollbacks causes
 	for _, service := range services {
-		if c := s.withDependencies(service); c.GetState() != Working && c.GetState() != Completed {
-			res.Causes = append(res.Causes, &warrenv1.Cause{
-				Message: fmt.Sprintf("service %s is %s: %s", service.GetSpec().GetName(), texts.Enum(c.GetState()), c.GetReason()),
-				Remedy:  c.GetRemedy(),
-			})
+		c, name := s.withDependencies(service), service.GetSpec().GetName()
+		rollbacks = append(rollbacks, s.completeRollback(service)...)
+		if c.GetState() == Working || c.GetState() == Completed {
+			working++
+			continue
+		}
+		what := "is " + texts.Enum(c.GetState())
+		if c.GetState() == Failed {
+			what = "has failed"
+		}
+		what += ": " + c.GetReason()
+		shared := same[what+c.GetRemedy()]
+		if shared == nil {
+			shared = &warrenv1.Cause{Message: "service " + name + " " + what, Remedy: c.GetRemedy()}
+			same[what+c.GetRemedy()], res.Causes = shared, append(res.Causes, shared)
+		} else {
+			shared.Message = fmt.Sprintf("each of %d services %s", shared.GetCount()+1, what)
+		}
+		if shared.Count++; len(shared.GetObjects()) < maxObjects {
+			shared.Objects = append(shared.Objects, name)
 		}
 	}
-	res.Actual = fmt.Sprintf("%d of %d are as desired", len(services)-len(res.GetCauses()), len(services))
+	for _, c := range res.GetCauses() {
+		if c.GetCount() == 1 { // its message names the service
+			c.Objects, c.Count = nil, 0
+		}
+	}
+	res.Causes = slices.Concat(res.GetCauses(), s.failedSchedules(stack).list(), rollbacks.list())
+	res.Actual = fmt.Sprintf("%d of %d work", working, len(services))
 	return res
+}
+
+// completeRollback returns a cause if the last update of a service has failed and was rolled back.
+func (s Judge) completeRollback(service *warrenv1.Service) (found causes) {
+	if !service.GetRollout().GetRollback() {
+		return nil
+	}
+	var all causes
+	s.rolloutCauses(&all, service, s.Progress(service).GetRunsToEnd())
+	for _, c := range all {
+		if c.rank == rolledBack {
+			c.message = "service " + service.GetSpec().GetName() + ": " + c.message
+			found = append(found, c)
+		}
+	}
+	return found
 }
 
 // servicesOf returns the services of a stack, without the runs of its schedules and the jobs that users

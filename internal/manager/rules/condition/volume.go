@@ -180,7 +180,14 @@ func (s Judge) withoutNode(t *warrenv1.Task, copies ...*warrenv1.VolumeCopy) str
 			remedies = append(remedies, text)
 		}
 	}
-	if len(remedies) == 0 {
+	several := s.Service(t.GetServiceId()).GetSpec().GetReplicated().GetReplicas() > 1
+	switch {
+	case len(remedies) > 0:
+	case several && len(copies) > 0: // --on-node-loss would apply to all members of a cluster, and to each later loss
+		return "if it is gone for good, see what its removal loses: `warrenctl node rm --force --dry-run " +
+			s.NodeName(copies[0].GetNodeId()) + "`; the task then starts with an empty volume, " +
+			"and programs such as etcd accept it only as a new member"
+	default:
 		return strings.ReplaceAll(startEmpty, "{service}", t.GetServiceName())
 	}
 	return strings.Join(remedies, ", and ")

@@ -55,7 +55,7 @@ func lastLine(text string) string {
 }
 
 func bounded(line string) string {
-	line = strings.TrimSpace(line)
+	line = strings.TrimSpace(texts.Clean(line, false))
 	if len(line) > maxQuoteBytes {
 		line = strings.ToValidUTF8(line[:maxQuoteBytes], "") + "…"
 	}
