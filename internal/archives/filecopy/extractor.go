@@ -89,6 +89,8 @@ func (x *Extractor) Each(ctx context.Context, from io.Reader, create func(Entry)
 		before := archive.in.count
 		h, err := archive.Next()
 		switch {
+		case errors.Is(err, io.EOF) && archive.in.count == 0:
+			return Invalidf("it is empty")
 		case errors.Is(err, io.EOF) && x.RequireEnd && archive.in.count-before < blockBytes:
 			return Invalidf("its end is missing")
 		case errors.Is(err, io.EOF):
@@ -115,6 +117,9 @@ func (x *Extractor) entry(h *tar.Header, content io.Reader, create func(Entry) e
 		}
 		return x.Global(h)
 	}
+	if h.Typeflag == typeGNULabel {
+		return nil
+	}
 	name, err := x.localPath(h.Name)
 	if err != nil {
 		return err
@@ -122,7 +127,20 @@ func (x *Extractor) entry(h *tar.Header, content io.Reader, create func(Entry) e
 	if name == "." && h.Typeflag != tar.TypeDir {
 		return Invalidf("it has a file in place of a folder")
 	}
+	if h.Typeflag == tar.TypeLink && x.linksToItself(name, h.Linkname) {
+		return nil
+	}
 	return create(Entry{Header: h, Path: name, Content: content})
+}
+
+// linksToItself reports whether a hard link has the path of its existing target. GNU tar writes such a
+// link if it gets the name of a file twice, as from `find . | tar -c -T -`.
+func (x *Extractor) linksToItself(name, target string) bool {
+	if old, err := x.localPath(target); err != nil || old != name {
+		return false
+	}
+	_, err := x.Root.Lstat(name)
+	return err == nil
 }
 
 // localPath returns the path below Root for a name in the archive.

@@ -408,3 +408,34 @@ func TestCopyFilesFromProc(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestCopyArchivesOfGNUTar(t *testing.T) {
+	file := func(name string) tar.Header { return tar.Header{Typeflag: tar.TypeReg, Name: name} }
+	link := func(name, target string) tar.Header {
+		return tar.Header{Typeflag: tar.TypeLink, Name: name, Linkname: target}
+	}
+	for name, c := range map[string]struct {
+		archive io.Reader
+		want    []string
+		fails   bool
+	}{
+		"file listed twice":    {archiveOf(t, file("./a"), link("./a", "a")), []string{"a=evil"}, false},
+		"link listed twice":    {archiveOf(t, file("b"), link("a", "b"), link("a", "b")), []string{"a=evil", "b=evil"}, false},
+		"link to missing file": {archiveOf(t, link("a", "b")), []string{"a=old"}, true},
+		"cut after a file":     {io.LimitReader(archiveOf(t, file("b"), file("a")), 1024), []string{"a=old", "b=evil"}, true},
+		"label and dump": {
+			archiveOf(t, tar.Header{Typeflag: typeGNULabel, Name: ".."}, tar.Header{Typeflag: typeGNUFolder, Name: "."}, file("a")),
+			[]string{"a=evil"}, false,
+		},
+	} {
+		dir := t.TempDir()
+		must(t, os.WriteFile(filepath.Join(dir, "a"), []byte("old"), 0o644))
+		to, err := FindDestination(Local, dir)
+		must(t, err)
+		_, err = Receive(t.Context(), c.archive, to, Options{})
+		if got := list(t, dir); (err != nil) != c.fails || !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %v and the error %v, want %v", name, got, err, c.want)
+		}
+		to.Close()
+	}
+}

@@ -15,6 +15,12 @@ const (
 	maxHeaderBytes  = 32 << 20
 )
 
+// Types of entries that only GNU tar writes.
+const (
+	typeGNULabel  = 'V' // the name of the archive, from --label
+	typeGNUFolder = 'D' // a folder with the list of its files, from --listed-incremental
+)
+
 // reader is a tar.Reader that limits the size of the headers of all folders together.
 type reader struct {
 	*tar.Reader
@@ -33,13 +39,15 @@ func newReader(from io.Reader) *reader {
 func (r *reader) Next() (*tar.Header, error) {
 	before := r.in.count
 	h, err := r.Reader.Next()
-	if err == nil && h.Typeflag == tar.TypeDir {
+	if err == nil && (h.Typeflag == tar.TypeDir || h.Typeflag == typeGNUFolder) {
 		// The count can include a previous file that the caller has skipped. Package tar reads at most
 		// 1 MiB for each of three kinds of extended headers.
 		size := min(r.in.count-before, 3<<20)
 		if r.extra += max(0, size-freeHeaderBytes); r.extra > maxHeaderBytes {
 			return nil, inputlimit.TooLarge("the metadata of the folders", maxHeaderBytes)
 		}
+		h.Typeflag = tar.TypeDir
+		_, err = io.Copy(io.Discard, r.Reader) // the list of files must not count as the next header
 	}
 	return h, err
 }

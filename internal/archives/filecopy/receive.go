@@ -35,7 +35,7 @@ type Options struct {
 // devices, pipes and sockets.
 func Receive(ctx context.Context, from io.Reader, to *Location, o Options) (Result, error) {
 	x := &receiver{to: to, name: to.base, keepOwners: o.KeepOwners}
-	x.Extractor = Extractor{Root: to.dir, Buffer: make([]byte, writeBytes), Rename: x.newName}
+	x.Extractor = Extractor{Root: to.dir, Buffer: make([]byte, writeBytes), Rename: x.newName, RequireEnd: true}
 	if to.IsFolder() {
 		folder, err := to.dir.OpenRoot(to.base + "/.")
 		if err != nil {
@@ -131,22 +131,33 @@ func (x *receiver) create(ctx context.Context, e Entry) error {
 		if mounted {
 			return errors.New("a link cannot replace a mounted file")
 		}
-		if err := x.Dir.Remove(base); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		if h.Typeflag == tar.TypeLink {
-			return x.Link(e)
-		}
-		if err := x.Dir.Symlink(h.Linkname, base); err != nil || !x.keepOwners {
-			return err
-		}
-		return x.Dir.Lchown(base, h.Uid, h.Gid)
+		return x.link(base, e)
 	}
 	if mounted {
 		return x.overwrite(ctx, base, e)
 	}
 	return x.file(ctx, base, e)
 }
+
+// link creates a hard or symbolic link under a temporary name, and then gives it its own name. So an
+// existing file stays if the link cannot be created.
+func (x *receiver) link(base string, e Entry) (err error) {
+	temporary := temporaryName()
+	// The temporary name also remains after a rename between two names of the same file.
+	defer func() { _ = x.Dir.Remove(temporary) }()
+	if e.Typeflag == tar.TypeLink {
+		e.Path = path.Join(path.Dir(e.Path), temporary)
+		err = x.Link(e)
+	} else if err = x.Dir.Symlink(e.Linkname, temporary); err == nil && x.keepOwners {
+		err = x.Dir.Lchown(temporary, e.Uid, e.Gid)
+	}
+	if err != nil {
+		return err
+	}
+	return x.Dir.Rename(temporary, base)
+}
+
+func temporaryName() string { return ".warren-" + rand.Text() }
 
 // existing checks whether a new file may replace the existing file with this name in the open
 // folder. It reports whether something is mounted there.
@@ -217,7 +228,7 @@ func (x *receiver) describeFolder(f Entry) error {
 
 // file creates a file under a temporary name, and then gives it its own name.
 func (x *receiver) file(ctx context.Context, base string, e Entry) (err error) {
-	temporary := ".warren-" + rand.Text()
+	temporary := temporaryName()
 	file, err := x.Dir.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
