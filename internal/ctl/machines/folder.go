@@ -8,12 +8,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"os"
 	"path"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/cuemby/warren/internal/ospackages"
@@ -80,32 +78,46 @@ func (f folder) verify() error {
 		return err
 	}
 	sums := parseSums(texts.Decode(content))
-	for _, name := range slices.Sorted(maps.Keys(sums)) {
-		if !fileVersion.MatchString(name) {
+	entries, err := os.ReadDir(string(f))
+	if err != nil {
+		return err
+	}
+	for _, e := range entries { // SHA256SUMS can list more: users copy only the packages that they need
+		if !fileVersion.MatchString(e.Name()) || !strings.HasPrefix(e.Name(), "warren") {
 			continue
 		}
-		file := filepath.Join(string(f), name)
+		file := filepath.Join(string(f), e.Name())
+		want, listed := sums[publishedName(e.Name())]
+		if !listed {
+			return fmt.Errorf("%s cannot be verified: the folder's SHA256SUMS has no digest for it", file)
+		}
 		switch got, err := digest(file); {
-		case errors.Is(err, fs.ErrNotExist): // users copy only the packages that they need
 		case err != nil:
 			return err
-		case !strings.EqualFold(got, sums[name]):
+		case !strings.EqualFold(got, want):
 			return fmt.Errorf("%s is damaged or was changed: its SHA-256 digest is not the one in SHA256SUMS", file)
 		}
 	}
 	return nil
 }
 
-// parseSums returns the digests in the output of sha256sum, by file name.
+// taggedSum matches a line of `sha256sum --tag`, BSD's sha256 or `openssl sha256`.
+var taggedSum = regexp.MustCompile(`^SHA(?:2-)?256 ?\((.+)\) ?= (\S+)$`)
+
+// parseSums returns the digests in the output of sha256sum, by the published names of the files.
 func parseSums(text string) map[string]string {
 	sums := map[string]string{}
 	for line := range strings.Lines(text) {
-		if sum, name, ok := strings.Cut(strings.TrimSpace(line), " "); ok {
-			sums[path.Base(strings.TrimLeft(name, " *"))] = sum
+		line = taggedSum.ReplaceAllString(strings.TrimSpace(line), "$2 $1")
+		if sum, name, ok := strings.Cut(line, " "); ok {
+			sums[publishedName(path.Base(strings.TrimLeft(name, " *")))] = sum
 		}
 	}
 	return sums
 }
+
+// publishedName returns a file's name as in a release, where a dot replaces each tilde.
+func publishedName(name string) string { return strings.ReplaceAll(name, "~", ".") }
 
 // digest returns the SHA-256 digest of a file, in hexadecimal.
 func digest(file string) (string, error) {
@@ -128,8 +140,7 @@ func (f folder) checkOneVersion() error {
 	versions := map[string]bool{}
 	for _, e := range entries {
 		if parts := fileVersion.FindStringSubmatch(e.Name()); parts != nil && strings.HasPrefix(e.Name(), "warren") {
-			// The names of published files have a dot instead of a tilde.
-			versions[strings.ReplaceAll(parts[1]+parts[2], "~", ".")] = true
+			versions[publishedName(parts[1]+parts[2])] = true
 		}
 	}
 	if len(versions) != 1 {
