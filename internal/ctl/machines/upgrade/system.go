@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// drainTimeout is how long tasks have to move to other nodes before a restart. Tasks that fit
-	// on no other node stop after this time.
+	// drainTimeout is how long tasks have to move to other nodes before a restart. The remaining tasks
+	// stop after this time.
 	drainTimeout = 5 * time.Minute
 	// bootTimeout limits how long a machine may need to restart. Large servers need minutes.
 	bootTimeout = 20 * time.Minute
@@ -126,6 +126,15 @@ func (u *upgrade) restart(ctx context.Context, t *machine) (err error) {
 			err = fmt.Errorf("%w\n%s is still drained: run `warrenctl node activate %[2]s` when it works", err, t.name)
 		}
 	}()
+	stuck, err := u.awaitMoves(ctx, t, running)
+	if err != nil {
+		return err
+	}
+	if stuck { // tasks with data on the machine have stopped already, so each further second is downtime
+		if n, err = set(ctx, warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN, new(time.Duration)); err != nil {
+			return err
+		}
+	}
 	quiet := *u.Streams
 	quiet.Err = output.Stream{Writer: io.Discard}
 	if err := progress.FollowDrain(ctx, u.Client, &quiet, []progress.Draining{{ID: id, Hostname: t.name, Version: n.GetMeta().GetVersion()}}, progress.Limits{}); err != nil {

@@ -1,0 +1,54 @@
+package upgrade
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// awaitMoves waits until no more tasks can leave a drained node, or until drainTimeout has passed. It
+// reports whether tasks remain that fit on no other node. `services` are those of the node's tasks.
+func (u *upgrade) awaitMoves(ctx context.Context, t *machine, services map[string]*warrenv1.ServiceEntry) (stuck bool, err error) {
+	began := time.Now()
+	err = u.await(ctx, t, 2*drainTimeout, func(ctx context.Context) (string, error) {
+		const silent = "the managers do not answer"
+		remaining, err := u.ListTasks(ctx, "", t.node.GetMeta().GetId(), true)
+		if err != nil {
+			return silent, err
+		}
+		stuck = false
+		for id, service := range services {
+			remains := slices.ContainsFunc(remaining, func(e *warrenv1.TaskEntry) bool { return e.GetTask().GetServiceId() == id })
+			if !remains || service.GetService().GetSpec().GetGlobal() != nil || time.Since(began) > drainTimeout {
+				continue
+			}
+			tasks, err := u.ListTasks(ctx, id, "", true)
+			if err != nil {
+				return silent, err
+			}
+			if service.GetService().GetSpec().GetReplicated() == nil || !fitsNowhere(tasks) { // a job may still finish
+				return "its tasks have not moved", nil
+			}
+			stuck = true
+		}
+		return "", nil
+	})
+	return stuck, err
+}
+
+// fitsNowhere reports whether the scheduler has found no node for one of a service's tasks, and no other
+// task of the service is about to start.
+func fitsNowhere(tasks []*warrenv1.TaskEntry) bool {
+	unplaced := false
+	for _, e := range tasks {
+		switch t := e.GetTask(); {
+		case t.GetNodeId() == "" && t.GetStatus().GetMessage() != "":
+			unplaced = true
+		case t.GetStatus().GetState() < warrenv1.TaskState_TASK_STATE_RUNNING:
+			return false
+		}
+	}
+	return unplaced
+}
