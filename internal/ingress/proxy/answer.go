@@ -43,7 +43,9 @@ func (x *exchange) failWith(err error) {
 	switch {
 	case x.wroteHeader:
 	case status == statusClosed:
-		x.writeHeader(status, 0)
+		// The status is only for logs. A client that has closed only its sending side would receive it.
+		x.request.Status = status
+		panic(http.ErrAbortHandler)
 	default:
 		x.fail(status)
 	}

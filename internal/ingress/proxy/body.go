@@ -132,7 +132,11 @@ func (b *requestBody) Read(p []byte) (int, error) {
 // trailers returns a copy of the trailers of r. They get their values at the end of the body.
 func (b *requestBody) trailers(r *http.Request) http.Header {
 	trailers := r.Trailer.Clone()
-	b.atEOF = func() { maps.Copy(trailers, r.Trailer) }
+	removeUnsafeTrailers(trailers)
+	b.atEOF = func() {
+		maps.Copy(trailers, r.Trailer)
+		removeUnsafeTrailers(trailers)
+	}
 	return trailers
 }
 

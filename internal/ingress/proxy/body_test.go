@@ -64,7 +64,14 @@ func TestFailedUploadNamesClientAsCause(t *testing.T) {
 			r := httptest.NewRequestWithContext(ctx, http.MethodPost, "/", io.MultiReader(strings.NewReader("start"), readerFunc(body)))
 			r.Host = "shop.test"
 			w := httptest.NewRecorder()
-			in.ServeHTTP(w, r)
+			func() {
+				defer func() {
+					if aborted := recover(); (aborted != nil) != (c.status == statusClosed) {
+						t.Errorf("the response was aborted with %v", aborted)
+					}
+				}()
+				in.ServeHTTP(w, r)
+			}()
 			if observed := <-in.observed; observed.Status != c.status || observed.Problem != c.problem || observed.Retries != 0 {
 				t.Errorf("status %d, problem %q, %d retries, want %d and %q", observed.Status, observed.Problem, observed.Retries, c.status, c.problem)
 			}

@@ -59,6 +59,7 @@ type compression struct {
 	accepted *encoding // by the client; nil: none
 	active   bool      // the header says that the body is compressed
 	encoder  encoder   // nil before the first data
+	cached   string    // the client's If-None-Match, if it accepts an encoding
 }
 
 // negotiate allows compression, and chooses the encoding for a request. It restores the task's ETags in
@@ -66,7 +67,8 @@ type compression struct {
 func (c *compression) negotiate(request http.Header) {
 	c.allowed, c.accepted = true, acceptedEncoding(request["Accept-Encoding"])
 	if etags := request["If-None-Match"]; etags != nil && c.accepted != nil {
-		request["If-None-Match"] = []string{strings.ReplaceAll(strings.Join(etags, ", "), "-"+c.accepted.name+`"`, `"`)}
+		c.cached = strings.Join(etags, ", ")
+		request["If-None-Match"] = []string{strings.ReplaceAll(c.cached, "-"+c.accepted.name+`"`, `"`)}
 	}
 }
 
@@ -116,10 +118,18 @@ func isCompressible(response http.Header) bool {
 // start decides whether a response is compressed, and changes its header accordingly. `size` is the length
 // of the body, or else of its first part.
 func (c *compression) start(status int, h http.Header, size int64) {
+	// A cache finds the response to which the status 304 refers by its ETag (RFC 9111, section 4.3.4).
+	if status == http.StatusNotModified && c.cached != "" {
+		if etag := c.etag(h); etag != "" && strings.Contains(c.cached, etag) {
+			h.Set("Etag", etag)
+			c.allowed = true // the cached response is compressed, so it has the header Vary
+		}
+	}
 	if !c.allowed {
 		return
 	}
-	varies := (size > smallResponse || isIncremental(h)) && status != http.StatusPartialContent && isCompressible(h) &&
+	whole := status != http.StatusPartialContent && status != http.StatusNotModified
+	varies := (size > smallResponse || isIncremental(h)) && whole && isCompressible(h) &&
 		h.Get("Content-Encoding") == "" && !httpguts.HeaderValuesContainsToken(h["Cache-Control"], "no-transform")
 	// Caches need this header also in uncompressed responses, and in the status 304 (RFC 9110, section 15.4.5).
 	if (varies || status == http.StatusNotModified) && !httpguts.HeaderValuesContainsToken(h["Vary"], "Accept-Encoding") {
@@ -132,10 +142,19 @@ func (c *compression) start(status int, h http.Header, size int64) {
 	h["Content-Encoding"] = []string{c.accepted.name}
 	delete(h, "Content-Length")
 	delete(h, "Accept-Ranges") // the task's ranges refer to the uncompressed body
-	// A strong ETag stands for exact bytes (RFC 9110, section 8.8.3.3), so "7" becomes "7-gzip".
-	if etag := h.Get("Etag"); etag != "" && !strings.HasPrefix(etag, "W/") {
-		h.Set("Etag", strings.TrimSuffix(etag, `"`)+"-"+c.accepted.name+`"`)
+	if etag := c.etag(h); etag != "" {
+		h.Set("Etag", etag)
 	}
+}
+
+// etag returns the ETag of the compressed response, or "" if the task's ETag stays. A strong ETag stands
+// for exact bytes (RFC 9110, section 8.8.3.3), so "7" becomes "7-gzip".
+func (c *compression) etag(h http.Header) string {
+	etag := h.Get("Etag")
+	if etag == "" || strings.HasPrefix(etag, "W/") {
+		return ""
+	}
+	return strings.TrimSuffix(etag, `"`) + "-" + c.accepted.name + `"`
 }
 
 // write compresses a part of the body. A response without a body never takes an encoder.

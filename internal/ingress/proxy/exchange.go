@@ -80,6 +80,9 @@ func (x *exchange) writeHeader(status int, size int64) {
 	if x.route != nil {
 		setHeaders(h, x.route.responseHeaders)
 	}
+	if _, has := h["Content-Type"]; !has {
+		h["Content-Type"] = nil // Go's servers would guess a type, and could turn an upload into a page
+	}
 	upgraded := status == http.StatusSwitchingProtocols || x.request.Method == http.MethodConnect && status == http.StatusOK
 	x.request.Stream = upgraded || isEventStream(h)
 	if !upgraded && !x.body.complete() && x.body.version == 1 {

@@ -7,12 +7,27 @@ import (
 	"net/textproto"
 	"slices"
 	"strings"
+
+	"golang.org/x/net/http/httpguts"
 )
 
 // removeAmbiguousHeaders removes the headers of a request whose names contain _ or a dot. CGI and PHP
 // read X_Real_Ip and X.Real.Ip as X-Real-Ip, so clients could replace the headers that the proxy sets.
 func removeAmbiguousHeaders(h http.Header) {
 	maps.DeleteFunc(h, func(name string, _ []string) bool { return strings.ContainsAny(name, "_.") })
+}
+
+// removeUnsafeTrailers removes the trailers of a request that could replace the headers that the proxy
+// sets or checks. Some servers merge trailers into the headers.
+func removeUnsafeTrailers(h http.Header) {
+	removeAmbiguousHeaders(h)
+	maps.DeleteFunc(h, func(name string, _ []string) bool {
+		switch name {
+		case "Forwarded", "X-Real-Ip", "X-Request-Id", "Via":
+			return true
+		}
+		return strings.HasPrefix(name, "X-Forwarded-") || !httpguts.ValidTrailerHeader(name)
+	})
 }
 
 // via returns the value of the header Via for a message that the proxy has received in this version of

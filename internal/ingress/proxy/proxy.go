@@ -118,6 +118,7 @@ func (x *exchange) checkSyntax(r *http.Request) bool {
 
 func (x *exchange) findRoute(r *http.Request) bool {
 	cleanPath(r.URL)
+	keepEscapes(r.URL)
 	x.route = x.hosts.find(r.Host, r.URL.Path)
 	if x.route == nil || x.route.plainOnly && r.TLS != nil {
 		x.fail(http.StatusNotFound)

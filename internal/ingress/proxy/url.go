@@ -23,6 +23,23 @@ func hostName(host string) string {
 	return strings.ToLower(host)
 }
 
+// keepEscapes encodes the characters that a client should have encoded in a path, such as |. With such a
+// character, package url would encode the whole decoded path again, and turn %2F into a slash.
+func keepEscapes(u *url.URL) {
+	if !strings.Contains(u.RawPath, "%") || u.EscapedPath() == u.RawPath {
+		return
+	}
+	var b strings.Builder
+	for i := range len(u.RawPath) {
+		if c := u.RawPath[i]; strings.IndexByte("/%!$&'()*+,;=:@[]", c) >= 0 {
+			b.WriteByte(c)
+		} else {
+			b.WriteString(url.PathEscape(u.RawPath[i : i+1]))
+		}
+	}
+	u.RawPath = b.String()
+}
+
 // cleanPath removes the segments . and .. from the path of a request, as RFC 3986 asks clients to do.
 // Otherwise a task could read a path as belonging to another route, whose rules were not checked.
 func cleanPath(u *url.URL) {
@@ -100,6 +117,9 @@ func stripPath(u *url.URL, prefix string) {
 	}
 	if rest == "" {
 		rest, raw = "/", ""
+	}
+	if len(raw) >= 3 && strings.EqualFold(raw[:3], "%2F") { // a path must begin with a real slash
+		raw = "/" + raw[3:]
 	}
 	u.Path, u.RawPath = rest, raw
 }
