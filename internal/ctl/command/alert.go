@@ -114,6 +114,8 @@ func (c *AlertCreate) Run(ctx context.Context, s *Session) error {
 		return failure.Usagef("--from and the flags that begin with --smtp are only for --email")
 	case kind == warrenv1.AlertKind_ALERT_KIND_EMAIL && c.SMTP == "":
 		return failure.Usagef("--email needs the SMTP server: --smtp smtp.example.com:587")
+	case kind == warrenv1.AlertKind_ALERT_KIND_EMAIL && !strings.Contains(c.SMTP, ":"):
+		return failure.Usagef("--smtp needs HOST:PORT, such as %s:25 or %[1]s:587", c.SMTP)
 	case (c.SMTPUser == "") != (c.SMTPPasswordFile == ""):
 		return failure.Usagef("give both --smtp-user and --smtp-password-file, or neither")
 	case kind == warrenv1.AlertKind_ALERT_KIND_EMAIL:

@@ -1,6 +1,7 @@
 package clusterspec
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/mail"
@@ -74,8 +75,14 @@ func CheckReceiverValue(r *warrenv1.AlertReceiver, value []byte) string {
 		if outbound.AmbiguousURL(text) && (err != nil || u.User != nil) {
 			return "the URL is ambiguous: " + outbound.EscapeLogin
 		}
+		if err != nil && (strings.HasPrefix(text, "https://") || strings.HasPrefix(text, "http://")) {
+			return "the URL is not valid: it must be one line; in a password, write % as %25, a space as %20, and encode non-ASCII letters"
+		}
 		if err != nil || u.Hostname() == "" || u.Scheme != "https" && u.Scheme != "http" {
 			return "the receiver needs a URL that begins with https:// or http://"
+		}
+		if _, err := strconv.ParseUint(cmp.Or(u.Port(), "80"), 10, 16); err != nil {
+			return "the port in the URL must be at most 65535"
 		}
 		if r.GetKind() == warrenv1.AlertKind_ALERT_KIND_NTFY && strings.Trim(u.Path, "/") == "" {
 			return "the URL has no topic: it must look like https://ntfy.sh/TOPIC"

@@ -10,6 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
+	"strings"
 
 	"github.com/cuemby/warren/internal/texts"
 )
@@ -70,12 +72,15 @@ func (t Transport) CloseIdleConnections() {
 // CA is the certificate of a private CA, or a self-signed certificate of a server.
 type CA struct{ *x509.Certificate }
 
+var indentation = regexp.MustCompile(`(?m)^[ \t]+`)
+
 // ParseCAs returns the certificates in a file, as PEM or DER. It skips other PEM blocks, such as keys.
 func ParseCAs(content []byte) (cas []CA, err error) {
 	if c, err := x509.ParseCertificate(content); err == nil {
 		return []CA{{c}}, nil
 	}
-	text := []byte(texts.Decode(content))
+	// Certificates are indented in YAML, and `cat` joins the lines of files without a last line break.
+	text := []byte(strings.ReplaceAll(indentation.ReplaceAllString(texts.Decode(content), ""), "----------", "-----\n-----"))
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			continue
@@ -90,7 +95,8 @@ func ParseCAs(content []byte) (cas []CA, err error) {
 	case len(cas) < bytes.Count(text, []byte("BEGIN CERTIFICATE-")): // pem.Decode skips damaged blocks
 		return nil, errors.New("has an incomplete or damaged certificate")
 	case len(cas) == 0:
-		return nil, errors.New("has no certificate: it must contain -----BEGIN CERTIFICATE-----")
+		return nil, errors.New("has no certificate: it must contain -----BEGIN CERTIFICATE-----; " +
+			"convert other formats with `openssl x509`, `openssl pkcs7 -print_certs` or `openssl pkcs12 -nokeys`")
 	}
 	return cas, nil
 }

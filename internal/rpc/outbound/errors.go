@@ -25,6 +25,10 @@ func remedyOf(err error) string {
 		return "use a name that the certificate contains, or give the server a certificate for this name"
 	}
 	if invalid, is := errors.AsType[x509.CertificateInvalidError](err); is && invalid.Reason == x509.Expired {
+		if c := invalid.Cert; c != nil && c.IsCA && len(c.DNSNames)+len(c.IPAddresses) == 0 { // not a self-signed server
+			return fmt.Sprintf("the CA certificate %s is not valid now: add its successor with "+
+				"`warrenctl cluster update --trusted-ca FILE`, or correct the manager's clock", CA{c}.ID())
+		}
 		return "renew the server's certificate, or correct the manager's clock"
 	}
 	if _, is := errors.AsType[*tls.CertificateVerificationError](err); is {

@@ -1,6 +1,7 @@
 package outbound
 
 import (
+	"crypto/x509"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -45,6 +46,8 @@ func TestParseCAs(t *testing.T) {
 		"DER":          {string(server.Certificate().Raw), 1},
 		"BOM and CRLF": {"\xef\xbb\xbf" + strings.ReplaceAll(text, "\n", "\r\n"), 1},
 		"with a key":   {"# a comment\n" + text + "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n" + text, 2},
+		"indented":     {"ca: |\n  " + strings.ReplaceAll(text, "\n", "\n  "), 1},
+		"joined":       {strings.TrimSpace(text) + text, 2},
 		"cut off":      {text + text[:200], 0},
 		"empty":        {"", 0},
 	} {
@@ -69,4 +72,15 @@ func FuzzPasswordInURL(f *testing.F) {
 			t.Errorf("got %q", got)
 		}
 	})
+}
+
+func TestExplainExpiredCertificate(t *testing.T) {
+	for want, c := range map[string]*x509.Certificate{
+		"--trusted-ca":       {IsCA: true},
+		"renew the server's": {IsCA: true, DNSNames: []string{"example.com"}},
+	} {
+		if got := Explain(x509.CertificateInvalidError{Cert: c, Reason: x509.Expired}); !strings.Contains(got.Error(), want) {
+			t.Errorf("got %v, want %q", got, want)
+		}
+	}
 }

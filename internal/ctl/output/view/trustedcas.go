@@ -14,7 +14,12 @@ func trustedCAs(spec *warrenv1.ClusterSpec) (lines []string) {
 	for _, text := range spec.GetTrustedCas() {
 		cas, _ := outbound.ParseCAs([]byte(text)) // the managers have checked it
 		for _, ca := range cas {
-			lines = append(lines, fmt.Sprintf("%s %s, valid until %s", ca.ID(), output.OneLine(ca.Subject.String()), ca.NotAfter.Format(time.DateOnly)))
+			validity := "valid until "
+			if time.Now().After(ca.NotAfter) {
+				validity = "expired on "
+			}
+			validity += ca.NotAfter.Format(time.DateOnly)
+			lines = append(lines, fmt.Sprintf("%s %s, %s", ca.ID(), output.OneLine(ca.Subject.String()), validity))
 		}
 	}
 	return lines

@@ -127,7 +127,10 @@ func (h *Handler) TestAlert(ctx context.Context, req *warrenv1.TestAlertRequest)
 	if err != nil {
 		return nil, err
 	}
-	failure := (&notifier.Sender{Secret: h.Authority.OpenSecret}).Test(ctx, s, receiver)
+	// The test ends before the client gives up, so that the user learns that the receiver is silent.
+	limited, cancel := context.WithTimeout(ctx, testTimeout)
+	defer cancel()
+	failure := (&notifier.Sender{Secret: h.Authority.OpenSecret}).Test(limited, s, receiver)
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
@@ -145,6 +148,9 @@ func (h *Handler) TestAlert(ctx context.Context, req *warrenv1.TestAlertRequest)
 	}
 	return &warrenv1.TestAlertResponse{Problems: alerts.Count(after, name, time.Now())}, nil
 }
+
+// testTimeout limits the sending of a test message. warrenctl waits 30 seconds for the answer.
+const testTimeout = 20 * time.Second
 
 func find(s state.Snapshot, name string) (*warrenv1.AlertReceiver, error) {
 	if r := clusterspec.Receiver(s.Cluster().GetSpec(), name); r != nil {

@@ -34,7 +34,12 @@ func email(ctx context.Context, to *warrenv1.AlertEmail, password string, cas []
 		return false, fmt.Errorf("the addresses %q: %w", to.GetTo(), err)
 	}
 	var mails []*mail.Msg
+	seen := map[string]bool{}
 	for _, address := range addresses {
+		if seen[address.Address] {
+			continue
+		}
+		seen[address.Address] = true
 		msg := mail.NewMsg()
 		if err := errors.Join(msg.From(to.GetFrom()), msg.To(address.String())); err != nil {
 			return false, err
@@ -88,7 +93,7 @@ func submit(ctx context.Context, to *warrenv1.AlertEmail, password string, cas [
 	conn, mode := net.Conn(limited), tlsMode(to, port)
 	config := outbound.Trust(&tls.Config{ServerName: host, MinVersion: tls.VersionTLS12}, cas)
 	options := []mail.Option{
-		mail.WithTimeout(sendTimeout), mail.WithTLSConfig(config), mail.WithHELO(cmp.Or(to.GetHelo(), helo(plain))),
+		mail.WithTimeout(sendTimeout), mail.WithTLSConfig(config), mail.WithHELO(cmp.Or(heloName(to.GetHelo()), helo(plain))),
 		mail.WithDialContextFunc(func(context.Context, string, string) (net.Conn, error) { return conn, nil }),
 	}
 	login := mail.WithSMTPAuth(mail.SMTPAuthAutoDiscover)
@@ -122,7 +127,7 @@ func submit(ctx context.Context, to *warrenv1.AlertEmail, password string, cas [
 		err = client.SendWithSMTPClient(session, mails...)
 		_ = client.CloseWithSMTPClient(session) // it does not affect the mails
 	}
-	return explainSMTP(err)
+	return explainSMTP(err, password)
 }
 
 // helo returns the name with which this machine greets a server. Many servers refuse a host name without
@@ -132,16 +137,24 @@ func helo(conn net.Conn) string {
 		return name
 	}
 	local, _ := netip.ParseAddrPort(conn.LocalAddr().String())
-	address := local.Addr().Unmap().WithZone("")
-	if address.Is6() {
+	return heloName(local.Addr().String())
+}
+
+// heloName returns a name unchanged, and an IP address in brackets (RFC 5321, section 4.1.3).
+func heloName(name string) string {
+	address, err := netip.ParseAddr(name)
+	if err != nil {
+		return name
+	}
+	if address = address.Unmap().WithZone(""); address.Is6() {
 		return "[IPv6:" + address.String() + "]"
 	}
 	return "[" + address.String() + "]"
 }
 
 // explainSMTP adds a remedy to the error of an SMTP session. The library passes many answers of the server,
-// and its own errors, only as text.
-func explainSMTP(err error) error {
+// and its own errors, only as text. Some answers repeat the login, so explainSMTP removes the password.
+func explainSMTP(err error, password string) error {
 	if err == nil {
 		return nil
 	}
@@ -160,7 +173,7 @@ func explainSMTP(err error) error {
 	case strings.Contains(text, "must issue a starttls"):
 		remedy = "create the receiver without --smtp-tls none"
 	case strings.Contains(text, "does not support starttls"):
-		remedy = "turn TLS on in the server, or use a port with TLS"
+		return errors.New("the server does not support STARTTLS: turn TLS on in the server, or use a port with TLS")
 	case strings.Contains(text, "support smtp auth"):
 		remedy = "create the receiver without --smtp-user, or use the port 587"
 	case strings.Contains(text, "helo command"), strings.Contains(text, "ehlo"):
@@ -172,10 +185,11 @@ func explainSMTP(err error) error {
 	case refused != nil && refused.ErrorCode() >= 500:
 		remedy = "check the addresses in --email and --from, and whether the server needs --smtp-user"
 	}
+	masked := outbound.Mask(err.Error(), []string{password})
 	if remedy == "" {
-		return err
+		return errors.New(masked)
 	}
-	return fmt.Errorf("%s: %s", texts.Shorten(err.Error(), maxQuote), remedy)
+	return fmt.Errorf("%s: %s", texts.Shorten(masked, maxQuote), remedy)
 }
 
 // limitedConn limits what is read from a connection.

@@ -29,8 +29,6 @@ const (
 	maxAnswer = 4096
 	// maxQuote limits how much of the answer an error contains, in bytes.
 	maxQuote = 200
-	// minSecret is the length from which a part of a URL may be secret, in bytes.
-	minSecret = 8
 	// maxSummary is PagerDuty's limit for the summary of an event.
 	maxSummary = 1024
 	// maxRedirects limits how many redirects a request follows.
@@ -98,15 +96,15 @@ func (s *Sender) send(ctx context.Context, snapshot state.Snapshot, to *warrenv1
 	client := newClient(spec)
 	switch to.GetKind() {
 	case warrenv1.AlertKind_ALERT_KIND_SLACK:
-		err = post(ctx, client, secret, slack(m))
+		err = post(ctx, client, secret, secret, slack(m))
 	case warrenv1.AlertKind_ALERT_KIND_TEAMS:
-		err = post(ctx, client, secret, teams(m))
+		err = post(ctx, client, secret, secret, teams(m))
 	case warrenv1.AlertKind_ALERT_KIND_NTFY:
 		err = ntfy(ctx, client, secret, m)
 	case warrenv1.AlertKind_ALERT_KIND_PAGERDUTY:
 		// PagerDuty accepts a limited number of events a minute, and refuses the rest.
 		for i, alert := range m.Alerts {
-			if err := post(ctx, client, pagerDuty, pagerDutyEvent(secret, m.Cluster, alert)); err != nil {
+			if err := post(ctx, client, pagerDuty, secret, pagerDutyEvent(secret, m.Cluster, alert)); err != nil {
 				return i, err
 			}
 		}
@@ -116,7 +114,7 @@ func (s *Sender) send(ctx context.Context, snapshot state.Snapshot, to *warrenv1
 			return len(m.Alerts), err
 		}
 	default:
-		err = post(ctx, client, secret, m)
+		err = post(ctx, client, secret, secret, m)
 	}
 	if err != nil {
 		return 0, err
@@ -162,7 +160,8 @@ func ntfy(ctx context.Context, client *http.Client, topic string, m message) err
 	if m.count(problem) > 0 {
 		priority = 4 // high
 	}
-	return post(ctx, client, u.String(), map[string]any{"topic": name, "title": m.title(), "message": m.text(), "priority": priority})
+	body := map[string]any{"topic": name, "title": m.title(), "message": m.text(), "priority": priority}
+	return post(ctx, client, u.String(), topic, body)
 }
 
 // pagerDutyEvent returns an event for PagerDuty
@@ -182,8 +181,9 @@ func pagerDutyEvent(key, cluster string, alert item) any {
 	}
 }
 
-// post sends JSON. The URL is a secret, so errors do not contain it.
-func post(ctx context.Context, client *http.Client, to string, body any) error {
+// post sends JSON. Viewers see its errors, so they contain no part of `secret`, which is the receiver's
+// URL or key.
+func post(ctx context.Context, client *http.Client, to, secret string, body any) error {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	encoded, err := json.Marshal(body)
@@ -210,32 +210,21 @@ func post(ctx context.Context, client *http.Client, to string, body any) error {
 	if err != nil {
 		return fmt.Errorf("connect to %s: %w", server, err)
 	}
+	secrets := outbound.SecretsIn(secret)
+	status := outbound.Mask(res.Status, secrets)
 	defer func() { _ = res.Body.Close() }()
 	if res.StatusCode < http.StatusMultipleChoices {
 		return nil
 	}
 	if res.StatusCode < http.StatusBadRequest {
-		return fmt.Errorf("%s answered %s: use the URL to which it redirects", server, res.Status)
+		return fmt.Errorf("%s answered %s: use the URL to which it redirects", server, status)
 	}
 	answer, _ := io.ReadAll(io.LimitReader(res.Body, maxAnswer)) // what has arrived is enough
-	text := strings.TrimSpace(texts.Clean(withoutSecrets(string(answer), req.URL), false))
+	text := strings.TrimSpace(texts.Clean(outbound.Mask(string(answer), secrets), false))
 	remedy := ""
 	switch res.StatusCode {
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusGone:
 		remedy = ": if the URL or its login has changed, replace it with `warrenctl secret update`"
 	}
-	return fmt.Errorf("%s answered %s%s%s", server, res.Status, texts.WithPrefix(": ", texts.Shorten(text, maxQuote)), remedy)
-}
-
-// withoutSecrets removes the parts of the URL from an answer. Some servers repeat the path: "Cannot
-// POST /services/SECRET".
-func withoutSecrets(answer string, u *url.URL) string {
-	parts := strings.FieldsFunc(u.Path+"/"+u.RequestURI(), func(r rune) bool { return strings.ContainsRune("/?&=", r) })
-	password, _ := u.User.Password()
-	for _, part := range append(parts, password) {
-		if len(part) >= minSecret {
-			answer = strings.ReplaceAll(answer, part, "…")
-		}
-	}
-	return answer
+	return fmt.Errorf("%s answered %s%s%s", server, status, texts.WithPrefix(": ", texts.Shorten(text, maxQuote)), remedy)
 }
