@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -18,21 +19,38 @@ import (
 
 // logFlags contains the flags of commands that show output.
 type logFlags struct {
-	Follow     bool   `short:"f" help:"Keep printing new output, until Ctrl-C or the end of the task, job or service."`
-	Tail       string `short:"n" default:"all" help:"Show only the last N lines of each task, or all." placeholder:"N"`
-	Since      string `help:"Show output since this time: a duration such as 10m, 2026-11-23T10:00:00Z, or a Unix time." placeholder:"WHEN"`
-	Until      string `help:"Show output before this time." placeholder:"WHEN"`
-	Grep       string `short:"g" help:"Show only lines that match this regular expression. (?i) at its beginning ignores the case." placeholder:"PATTERN"`
-	Level      string `enum:"debug,info,warning,error" default:"debug" help:"Show only lines of this level and higher ones: debug, info, warning or error." placeholder:"LEVEL"`
-	Timestamps bool   `short:"t" help:"Show the time of each line."`
-	Output     string `short:"o" enum:"text,json,yaml" default:"text" help:"Output format: text, json (one object for each line) or yaml (one document for each line)." placeholder:"FORM"`
+	Follow     bool     `short:"f" help:"Keep printing new output, until Ctrl-C or the end of the task, job or service."`
+	Tail       string   `short:"n" default:"all" help:"Show only the last N lines of each task, or all." placeholder:"N"`
+	Since      string   `help:"Show output since this time: a duration such as 10m, 2026-11-23T10:00:00Z, or a Unix time." placeholder:"WHEN"`
+	Until      string   `help:"Show output before this time." placeholder:"WHEN"`
+	Grep       []string `short:"g" sep:"none" help:"Show only lines that match this regular expression, or one of several. (?i) at its beginning ignores the case." placeholder:"PATTERN"`
+	Level      logLevel `enum:"debug,info,warning,error" default:"debug" help:"Show only lines of this level and higher ones: debug, info, warning or error." placeholder:"LEVEL"`
+	Timestamps bool     `short:"t" help:"Show the time of each line."`
+	Output     string   `short:"o" enum:"text,json,yaml" default:"text" help:"Output format: text, json (one object for each line) or yaml (one document for each line)." placeholder:"FORM"`
+}
+
+// logLevel is the value of --level.
+type logLevel string
+
+// UnmarshalText also accepts the names as logs write them, such as WARN.
+func (l *logLevel) UnmarshalText(text []byte) error {
+	if *l = logLevel(strings.ToLower(string(text))); *l == "warn" {
+		*l = "warning"
+	}
+	return nil
 }
 
 // selection returns the selection of lines that the flags describe.
 func (f *logFlags) selection(now time.Time) (*warrenv1.LogSelection, error) {
-	sel := &warrenv1.LogSelection{Follow: f.Follow, Grep: f.Grep, Level: warrenv1.LogLevel(warrenv1.LogLevel_value["LOG_LEVEL_"+strings.ToUpper(f.Level)])}
-	if _, err := logfilter.New(sel); err != nil {
-		return nil, failure.Usagef("--grep: %w", err)
+	level := warrenv1.LogLevel(warrenv1.LogLevel_value["LOG_LEVEL_"+strings.ToUpper(string(f.Level))])
+	sel := &warrenv1.LogSelection{Follow: f.Follow, Grep: strings.Join(f.Grep, ""), Level: level}
+	if len(f.Grep) > 1 {
+		sel.Grep = "(?:" + strings.Join(f.Grep, ")|(?:") + ")"
+	}
+	for _, pattern := range slices.Concat(f.Grep, []string{sel.GetGrep()}) {
+		if _, err := logfilter.New(&warrenv1.LogSelection{Grep: pattern}); err != nil {
+			return nil, failure.Usagef("--grep: %w", err)
+		}
 	}
 	if f.Tail != "all" {
 		n, err := parseUint32(f.Tail)

@@ -39,7 +39,7 @@ func TestCheckDriverOptions(t *testing.T) {
 		{"otlp", Options{"otlp-endpoint": "http://collector:4318", "otlp-headers": "a=b"}, ""},
 		{"otlp", Options{"otlp-endpoint": "http://collector:4318", "otlp-headers": "a=b%0Ac"}, "otlp-headers: the value must be a list of HTTP headers"},
 		{"syslog", Options{"syslog-max-line-size": "10"}, `syslog-max-line-size: "10" must be a size from`},
-		{"fluentd", Options{"container-name": "long"}, `container-name: "long" must be short, docker`},
+		{"fluentd", Options{"container-name": "long"}, `container-name: "long" must be one of: short, docker`},
 	} {
 		driver, ok := ByName(c.driver)
 		if !ok || Name(driver) != c.driver {

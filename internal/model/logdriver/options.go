@@ -147,6 +147,9 @@ func checkURL(text string) error {
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return errors.New("must be an address such as https://logs.example.com:3100")
 	}
+	if _, err := strconv.ParseUint(cmp.Or(u.Port(), "80"), 10, 16); err != nil {
+		return errors.New("must have a port of at most 65535")
+	}
 	return nil
 }
 
@@ -230,7 +233,7 @@ func checkLabels(text string) error {
 func oneOf(words ...string) func(string) error {
 	return func(text string) error {
 		if !slices.Contains(words, text) {
-			return fmt.Errorf("must be %s", strings.Join(words, ", "))
+			return fmt.Errorf("must be one of: %s", strings.Join(words, ", "))
 		}
 		return nil
 	}

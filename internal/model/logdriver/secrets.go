@@ -6,6 +6,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/cuemby/warren/internal/rpc/outbound"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // placeholder stands for the value of a secret or a config that the service uses. Templates of configs
@@ -37,24 +40,50 @@ var login = regexp.MustCompile(`^[A-Za-z]+://[^/?#]*@`)
 // inLogin escapes the characters that would end the host of a URL.
 var inLogin = strings.NewReplacer("/", "%2F", "?", "%3F", "#", "%23")
 
-// Fill returns the options with the values of secrets and configs. The line break at the end of a value
-// is left out, because it does not belong to a token. A value in the user name or password of a URL
-// cannot change the URL's host or path.
+// inHeaders escapes the characters that Options.Headers would interpret.
+var inHeaders = strings.NewReplacer("%", "%25", ",", "%2C")
+
+// Fill returns the options with the values of secrets and configs. A byte order mark and the line break
+// at the end of a value are left out, because they do not belong to a token. A value in the user name or
+// password of a URL cannot change the URL's host or path, and a value in a header arrives unchanged.
 func (o Options) Fill(value func(Placeholder) string) Options {
 	fill := func(text string, escape func(string) string) string {
 		return placeholder.ReplaceAllStringFunc(text, func(found string) string {
 			parts := placeholder.FindStringSubmatch(found)
-			return escape(strings.TrimRight(value(Placeholder{parts[1], parts[2]}), "\r\n"))
+			content := strings.TrimPrefix(value(Placeholder{parts[1], parts[2]}), "\ufeff")
+			return escape(strings.TrimRight(content, "\r\n"))
 		})
 	}
 	filled := Options{}
 	for name, text := range o {
+		if name == "otlp-headers" {
+			filled[name] = fill(text, inHeaders.Replace)
+			continue
+		}
 		// The name in a placeholder can contain the characters that separate the parts of a URL.
 		masked := placeholder.ReplaceAllStringFunc(text, func(found string) string { return strings.Repeat("0", len(found)) })
 		end := len(login.FindString(masked))
 		filled[name] = fill(text[:end], inLogin.Replace) + fill(text[end:], func(value string) string { return value })
 	}
 	return filled
+}
+
+// Secrets returns the passwords and tokens that filled options may contain, for outbound.Mask.
+func Secrets(value warrenv1.LogDriver, filled Options) (secrets []string) {
+	for name, o := range find(value).options {
+		switch {
+		case !o.secret:
+		case name == "otlp-headers":
+			headers, _ := filled.Headers(name) // invalid headers are never sent
+			for key := range headers {
+				_, token, _ := strings.Cut(headers.Get(key), " ") // after a scheme such as Bearer
+				secrets = append(secrets, headers.Get(key), token)
+			}
+		default:
+			secrets = append(secrets, outbound.SecretsIn(filled[name])...)
+		}
+	}
+	return secrets
 }
 
 // exposed reports whether the value of an option contains a password or a token that is not in a secret.

@@ -25,6 +25,9 @@ func levelOf(line []byte) warrenv1.LogLevel {
 	if level := klogLevel(line); level != none {
 		return level
 	}
+	if level := prefixLevel(line); level != none {
+		return level
+	}
 	first, prefix := firstWord(line[:min(len(line), head)])
 	if !prefix {
 		if level := declared(line); level != none {
@@ -43,18 +46,36 @@ func klogLevel(line []byte) warrenv1.LogLevel {
 	if len(line) < 6 || line[5] != ' ' || line[1] > '1' || len(bytes.Trim(line[1:5], "0123456789")) > 0 {
 		return none
 	}
+	if line[0] == 'N' || line[0] == 'C' { // klog has no such levels
+		return none
+	}
 	return letterLevel(line[0])
+}
+
+// prefixLevel returns the level of lines that begin with systemd's "<3>" (sd-daemon(3)), with the header
+// of a Python traceback, or with the time and a letter, as in etcd's "2026-12-22 14:00:00.000000 E | ".
+func prefixLevel(line []byte) warrenv1.LogLevel {
+	const letter = len("2026-12-22 14:00:00.000000 ")
+	switch {
+	case len(line) >= 3 && line[0] == '<' && line[2] == '>' && line[1] >= '0' && line[1] <= '7':
+		return [...]warrenv1.LogLevel{failure, failure, failure, failure, warning, info, info, debug}[line[1]-'0']
+	case bytes.HasPrefix(line, []byte("Traceback (most recent call last):")):
+		return failure
+	case len(line) > letter && line[4] == '-' && line[letter-1] == ' ' && bytes.HasPrefix(line[letter+1:], []byte(" | ")):
+		return letterLevel(line[letter])
+	}
+	return none
 }
 
 func letterLevel(letter byte) warrenv1.LogLevel {
 	switch letter {
 	case 'D':
 		return debug
-	case 'I':
+	case 'I', 'N':
 		return info
 	case 'W':
 		return warning
-	case 'E', 'F':
+	case 'E', 'F', 'C':
 		return failure
 	}
 	return none
@@ -74,7 +95,7 @@ func firstWord(text []byte) (level warrenv1.LogLevel, prefix bool) {
 		}
 		before, word, after := text[:start], text[start:end], text[end:]
 		level, common := named(lower(&buffer, word))
-		if level == none || bytes.HasSuffix(before, []byte("/")) || emptyField(after) {
+		if level == none || inURL(before) || emptyField(after) {
 			continue
 		}
 		upper := !bytes.ContainsFunc(word, isLower)
@@ -85,6 +106,12 @@ func firstWord(text []byte) (level warrenv1.LogLevel, prefix bool) {
 		}
 	}
 	return none, false
+}
+
+// inURL reports whether the text before a word shows that the word is a part of a path or of its query.
+func inURL(before []byte) bool {
+	start := before[bytes.LastIndexAny(before, " \t\"")+1:]
+	return bytes.HasSuffix(start, []byte("/")) || bytes.Contains(start, []byte("/")) && bytes.Contains(start, []byte("?"))
 }
 
 // emptyField reports whether the text after a word shows that the word names a field without a value,

@@ -9,6 +9,10 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+
+	"github.com/cuemby/warren/internal/model/logdriver"
+	"github.com/cuemby/warren/internal/rpc/outbound"
+	"github.com/cuemby/warren/internal/texts"
 )
 
 // answerError is an error about the answer of a receiver. Everybody who can read a task sees the text of
@@ -24,10 +28,12 @@ func (e answerError) Error() string {
 	return e.summary + " (details: `journalctl -u warren-agent` on the node)"
 }
 
-// answerOf returns the answer in an error for the agent's log. Loggers ignore the result if there is none.
-func answerOf(err error) slog.Attr {
+// answerOf returns the answer in an error for the agent's log, without the secrets in the driver's options.
+// Loggers ignore the result if there is no answer.
+func answerOf(err error, r record) slog.Attr {
 	if e, ok := errors.AsType[answerError](err); ok {
-		return slog.String("answer", e.answer)
+		masked := outbound.Mask(texts.Head(e.answer, 4*loggedAnswer), logdriver.Secrets(r.Driver, r.Options))
+		return slog.String("answer", texts.Head(masked, loggedAnswer)) // only now, so that no secret is cut
 	}
 	return slog.Attr{}
 }

@@ -205,7 +205,7 @@ func (f *feed) reach(position logs.Position, lines, deleted int, s *stream) {
 	f.reached = position
 	f.count.Lines += uint64(lines)
 	f.count.Deleted += uint64(deleted)
-	if deleted > 0 && f.waiting == "" {
+	if deleted > 0 { // also after a wait: its report ends now
 		f.occurs(&f.loss, lossTime, errors.New("some lines are missing at the receiver of the logs: "+
 			"the node deleted them before it could send them; keep more with the options max-size and max-file"))
 	}

@@ -98,7 +98,7 @@ func (w *web) send(ctx context.Context, messages []message) error {
 	}
 	err = answerError{
 		summary: strings.TrimSpace(fmt.Sprintf("the receiver answers with %d %s", response.StatusCode, http.StatusText(response.StatusCode))),
-		answer:  string(bytes.TrimSpace(answer[:min(len(answer), loggedAnswer)])),
+		answer:  string(bytes.TrimSpace(answer)),
 	}
 	refused := w.refused
 	if refused == nil {

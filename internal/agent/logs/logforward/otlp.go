@@ -13,8 +13,6 @@ import (
 	resource "go.opentelemetry.io/proto/otlp/resource/v1"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/cuemby/warren/internal/texts"
 )
 
 // openOTLP returns a sender for OpenTelemetry's protocol over HTTP
@@ -52,7 +50,7 @@ func otlpPartialSuccess(answer []byte) error {
 		return nil
 	}
 	text, _ := protowire.ConsumeBytes(protoField(partial, errorMessage, protowire.BytesType))
-	return partialError{answerError{"the receiver has rejected them", texts.Head(string(text), loggedAnswer)}, int(min(rejected, math.MaxInt32))}
+	return partialError{answerError{"the receiver has rejected them", string(text)}, int(min(rejected, math.MaxInt32))}
 }
 
 // protoField returns the encoded value of a field in a message of protobuf, or nil.

@@ -55,7 +55,7 @@ func (f *feed) wait(err error) {
 	if f.losing {
 		f.waiting += "; the oldest output is lost, because the task's log files are full"
 	}
-	f.log().Warn("the output of a task waits on this node", slog.Any("error", err), answerOf(err), slog.Any("losing", f.losing))
+	f.log().Warn("the output of a task waits on this node", slog.Any("error", err), answerOf(err, f.record), slog.Any("losing", f.losing))
 	f.lossReported = f.losing
 	f.reportProblem()
 }
@@ -75,7 +75,7 @@ func (f *feed) occurs(p *passing, d time.Duration, problem error) {
 		p.timer.Reset(d)
 		return
 	}
-	f.log().Warn("the receiver of a task's output misses lines, or gets them late", slog.Any("error", problem), answerOf(problem))
+	f.log().Warn("the receiver of a task's output misses lines, or gets them late", slog.Any("error", problem), answerOf(problem, f.record))
 	p.text = texts.Head(problem.Error(), longestError)
 	p.timer = time.AfterFunc(d, func() {
 		f.mu.Lock()

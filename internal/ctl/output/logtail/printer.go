@@ -94,10 +94,11 @@ func (p *printer) write(l *warrenv1.LogLine) {
 		p.failed = errors.Join(p.failed, output.RecordOf(to, p.look.Form, recordOf(l)))
 		return
 	}
-	to := p.out
+	to, other := p.out, p.err
 	if l.GetStream() == warrenv1.OutputStream_OUTPUT_STREAM_STDERR {
-		to = p.err
+		to, other = other, to
 	}
+	_ = other.buffer.Flush() // both outputs often lead to one terminal or file, where the order must stay
 	// Write errors can be ignored here: a bufio.Writer keeps its first error and returns it from
 	// Flush.
 	if p.look.Times {
