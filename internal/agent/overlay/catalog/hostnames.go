@@ -26,6 +26,7 @@ func (c *Catalog) Host(name string, asker netip.Addr) (names.Service, bool) {
 	found := names.Service{Name: name, IPv6: c.ipv6}
 	for _, t := range c.withHostname(name, from) {
 		found.Tasks = append(found.Tasks, names.Task{Slot: t.slot(), Name: c.taskName(t), Addr: t.addr})
+		found.Foreign = !t.service.inStackOf(from) && c.tasks[name] == nil
 		if !t.acceptsIPv6() {
 			found.IPv6 = netip.Prefix{}
 		}
@@ -67,7 +68,10 @@ func (c *Catalog) withHostname(name string, from *task) []*task {
 		return nil
 	}
 	for _, s := range c.services {
-		if s.hostnames != nil && s.endpoint.GetStack() != stack && s.visibleTo(from) && c.mayHaveHostname(s, name) {
+		if s.hostnames == nil || s.endpoint.GetStack() == stack || !s.visibleTo(from) {
+			continue
+		}
+		if c.mayHaveHostname(s, name) && (s.inStackOf(from) || !s.hasDomainHostname()) {
 			return nil
 		}
 	}
@@ -113,6 +117,13 @@ func (c *Catalog) mayHaveHostname(s *service, name string) bool {
 		_, isID := c.hostnames[node]
 		return node != "" && !isName && !isID
 	})
+}
+
+var templateAction = regexp.MustCompile(`\{\{.*?\}\}`)
+
+// hasDomainHostname reports whether the service's hostnames contain a dot, and so resolve only in its stack.
+func (s *service) hasDomainHostname() bool {
+	return len(dnsNames(templateAction.ReplaceAllString(s.endpoint.GetHostnameTemplate(), "x"))) > 1
 }
 
 // hostnamePattern returns the value of service.hostnames for an endpoint.

@@ -93,7 +93,7 @@ func TestHostnameOfTwoTasksInSlot(t *testing.T) {
 
 func TestSameHostnameInTwoStacks(t *testing.T) {
 	for template, name := range map[string]string{
-		"mq": "mq", "mq-{{.Task.Slot}}": "mq-12", "mq-{{.Task.Slot}}.local": "mq-1", "mq-{{.Node.Hostname}}": "mq-node-1", "mq-{{.Node.ID}}": "mq-n",
+		"mq": "mq", "mq-{{.Task.Slot}}": "mq-12", "mq-{{.Node.Hostname}}": "mq-node-1", "mq-{{.Node.ID}}": "mq-n",
 	} {
 		w := newHostnameWorld(t)
 		w.service("a_mq", "a", template, "shared")
@@ -134,4 +134,33 @@ func TestHostnameCapturesNoPublicName(t *testing.T) {
 	w.expect(11, "mq", 23)
 	git.Routes = []*warrenv1.Route{{Host: "git.example.com"}}
 	w.expect(10, "git.example.com")
+}
+
+func TestHostnameOfOtherStackIsForeign(t *testing.T) {
+	w := newHostnameWorld(t)
+	w.service("a_web", "a", "intranet", "shared")
+	w.service("b_app", "b", "", "shared")
+	w.task(10, "a_web", "intranet")
+	w.task(11, "b_app", "")
+	for _, c := range []struct {
+		asker   int
+		name    string
+		foreign bool
+	}{{10, "intranet", false}, {11, "intranet", true}, {10, idAt(11), false}} {
+		if found, ok := w.Host(c.name, addr(c.asker)); !ok || found.Foreign != c.foreign {
+			t.Errorf("%s for task %d: got %+v", c.name, c.asker, found)
+		}
+	}
+}
+
+func TestDomainHostnameAffectsOnlyItsStack(t *testing.T) {
+	w := newHostnameWorld(t)
+	w.service("a_mq", "a", "mq-{{.Task.Slot}}.local", "shared")
+	w.service("b_mq", "b", "mq-1", "shared")
+	w.service("c_app", "c", "", "shared")
+	w.task(10, "a_mq", "mq-2.local")
+	w.task(11, "b_mq", "mq-1")
+	w.task(12, "c_app", "")
+	w.expect(10, "mq-1") // its own task with this name does not run at the moment
+	w.expect(12, "mq-1", 11)
 }

@@ -44,6 +44,8 @@ type Service struct {
 	IPv6  netip.Prefix
 	Tasks []Task
 	Ports []Port
+	// Foreign is set by Directory.Host if another stack than the asker's has chosen the hostname.
+	Foreign bool
 }
 
 // A Task is a task that accepts connections.
@@ -271,6 +273,8 @@ func (s *Server) answer(ctx context.Context, r *dns.Msg, asker netip.Addr) *dns.
 		m.Rcode = dns.RcodeFormatError
 	case q.Qclass != dns.ClassINET || isMeta(q.Qtype):
 		m.Rcode = dns.RcodeRefused
+	case s.hidesOutsideName(ctx, q, asker):
+		s.answerWithoutHostname(ctx, m, r, asker)
 	case s.zone.answer(m, q, asker):
 	case q.Qtype == dns.TypeANY:
 		m.Answer = []dns.RR{minimal(q.Name)}
