@@ -18,7 +18,11 @@ func (u StackUser) checkImage(name string) error {
 	if u.StackOfImage(name) != "" {
 		return nil
 	}
-	return u.refuse("whose images have the names STACK and STACK/…, and not image %s", name)
+	stack := "STACK"
+	if len(u.stacks) == 1 {
+		stack = u.stacks[0]
+	}
+	return u.refuse("whose images have the names %s and %s/…, and not image %s", stack, stack, name)
 }
 
 // CheckRegistry returns an error unless the managers may ask a registry for the user. The user must not

@@ -42,6 +42,8 @@ type Image struct {
 	// Digest, MediaType and SizeBytes describe the manifest or index of the image.
 	Digest, MediaType string
 	SizeBytes         int64
+	// Problem is the reason why the registry has not described an image whose name has a digest.
+	Problem error
 }
 
 // ErrDenied means that the user's login, if any, does not permit to read an image.
@@ -82,7 +84,7 @@ func Resolve(ctx context.Context, image string, logins Logins, cas ...string) (I
 	})
 	tag, tagged := ref.(name.Tag)
 	if !tagged {
-		found.Name = image
+		found.Name, found.Problem = image, err
 		return found, nil
 	}
 	if err != nil {

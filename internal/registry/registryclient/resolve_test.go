@@ -93,7 +93,11 @@ func TestImageTagResolvedToDigest(t *testing.T) {
 		"nowhere.invalid/app@" + digest: {Name: "nowhere.invalid/app@" + digest},
 		"Not An Image":                  {Name: "Not An Image"}, // the managers refuse it
 	} {
-		if got, err := Resolve(t.Context(), image, DockerLogins); !reflect.DeepEqual(got, want) || err != nil {
+		got, err := Resolve(t.Context(), image, DockerLogins)
+		if (got.Problem != nil) != strings.HasPrefix(image, "nowhere") {
+			t.Errorf("%s has the problem %v", image, got.Problem)
+		}
+		if got.Problem = nil; !reflect.DeepEqual(got, want) || err != nil {
 			t.Errorf("%s is %+v (%v), want %+v", image, got, err, want)
 		}
 	}

@@ -1,6 +1,7 @@
 package imageops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -66,7 +67,7 @@ func (h *Handler) ResolveImage(ctx context.Context, req *warrenv1.ResolveImageRe
 		}
 		return login(h.Store, h.Authority, specs.RegistryName(host))
 	}, h.Store.TrustedCAs()...)
-	switch {
+	switch err = cmp.Or(err, found.Problem); {
 	case errors.Is(err, registryclient.ErrNotFound), errors.Is(err, registryclient.ErrDenied):
 		return nil, refusal.NotFound("%s: %v", req.GetImage(), err)
 	case err != nil:
