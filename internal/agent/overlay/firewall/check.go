@@ -190,7 +190,7 @@ func (m Machine) describe(set ruleset, dropped []flow) string {
 	case firewalld:
 		remedies = append(remedies, "`firewall-cmd --reload`")
 	case other:
-		verb = "there, accept "
+		verb = "change it to accept "
 	}
 	return set.name + " blocks " + join(blocks) + ": " + verb + join(remedies)
 }

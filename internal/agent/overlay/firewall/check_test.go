@@ -54,9 +54,10 @@ func TestFirewallCheckReportsBlockedPackets(t *testing.T) {
 		}
 	}`
 	forClients := map[string]string{
-		"no rules":                "",
-		"ufw":                     "ufw blocks packets that keep the addresses of clients: run `ufw allow in on warren-wg to any port 7423 proto udp`",
-		"nftables with all rules": "the nftables table inet guard blocks packets that keep the addresses of clients: there, accept port 7423/udp on warren-wg, and forwarded packets from and to warren-clients",
+		"no rules": "",
+		"ufw":      "ufw blocks packets that keep the addresses of clients: run `ufw allow in on warren-wg to any port 7423 proto udp`",
+		"nftables with all rules": "the nftables table inet guard " +
+			"blocks packets that keep the addresses of clients: change it to accept port 7423/udp on warren-wg, and forwarded packets from and to warren-clients",
 	}
 	for name, c := range map[string]struct {
 		loader, rules string
@@ -65,16 +66,19 @@ func TestFirewallCheckReportsBlockedPackets(t *testing.T) {
 		"no rules": {"true", "", nil},
 		"ufw": {"iptables-restore", strings.Replace(ufwRules, "%\n", "", 1), []string{
 			"ufw blocks port 7421/udp from other nodes and DNS queries of tasks: run `ufw allow 7421/udp` and `ufw allow in on warren0 to any port 53`"}},
-		"ufw with Warren's rules":  {"iptables-restore", strings.Replace(ufwRules, "%", "-A ufw-user-input -p udp --dport 7421 -j ACCEPT\n-A ufw-user-input -i warren0 -p udp --dport 53 -j ACCEPT", 1), nil},
-		"iptables-legacy":          {"iptables-legacy-restore", "*filter\n:INPUT ACCEPT [0:0]\n-A INPUT -i warren0 -j REJECT\nCOMMIT\n", nil}, // the check reads only the rules of the default iptables program
-		"iptables for one link":    {"iptables-restore", "*filter\n:INPUT ACCEPT [0:0]\n-A INPUT -i eth0 -p udp -j DROP\nCOMMIT\n", []string{"the chain INPUT of iptables blocks port 7421/udp from other nodes: there, accept port 7421/udp"}},
+		"ufw with Warren's rules": {"iptables-restore", strings.Replace(ufwRules, "%", "-A ufw-user-input -p udp --dport 7421 -j ACCEPT\n-A ufw-user-input -i warren0 -p udp --dport 53 -j ACCEPT", 1), nil},
+		"iptables-legacy":         {"iptables-legacy-restore", "*filter\n:INPUT ACCEPT [0:0]\n-A INPUT -i warren0 -j REJECT\nCOMMIT\n", nil}, // the check reads only the rules of the default iptables program
+		"iptables for one link": {"iptables-restore", "*filter\n:INPUT ACCEPT [0:0]\n-A INPUT -i eth0 -p udp -j DROP\nCOMMIT\n", []string{"the chain INPUT of iptables " +
+			"blocks port 7421/udp from other nodes: change it to accept port 7421/udp"}},
 		"ip6tables":                {"ip6tables-restore", "*filter\n:INPUT DROP [0:0]\nCOMMIT\n", []string{"the chain INPUT of ip6tables blocks port 7421/udp"}},
 		"only rules of forwarding": {"iptables -A FORWARD -j DROP", "", nil},
 		"rules of forwarding":      {"iptables-restore", "*filter\n:INPUT ACCEPT [0:0]\n:FORWARD DROP [0:0]\n-A FORWARD -j DROP\nCOMMIT\n", nil},
-		"nftables":                 {"nft -f -", strings.Replace(nftTable, "%", "udp dport 7421 accept", 1), []string{"the nftables table inet guard blocks DNS queries of tasks: there, accept port 53 on warren0"}},
-		"nftables for some nodes":  {"nft -f -", strings.Replace(nftTable, "%", "iifname warren0 accept; ip saddr @nodes accept; ip6 saddr 2001:db8::/32 accept", 1), []string{"table inet guard blocks port 7421/udp from other nodes"}},
+		"nftables": {"nft -f -", strings.Replace(nftTable, "%", "udp dport 7421 accept", 1), []string{"the nftables table inet guard " +
+			"blocks DNS queries of tasks: change it to accept port 53 on warren0"}},
+		"nftables for some nodes": {"nft -f -", strings.Replace(nftTable, "%", "iifname warren0 accept; ip saddr @nodes accept; ip6 saddr 2001:db8::/32 accept", 1), []string{"table inet guard blocks port 7421/udp from other nodes"}},
 		"nftables for forwarded packets": {"nft -f -", "table inet guard {\nchain f {\ntype filter hook forward priority 0; policy drop\nct state established accept\niifname warren0 accept\n}\n}",
-			[]string{"the nftables table inet guard blocks connections between tasks: there, accept forwarded packets from and to warren0 and warren-wg"}},
+			[]string{"the nftables table inet guard " +
+				"blocks connections between tasks: change it to accept forwarded packets from and to warren0 and warren-wg"}},
 		"nftables with all rules": {"nft -f -", strings.Replace(nftTable, "%", "iifname warren0 accept; udp dport 7421 accept", 1), nil},
 	} {
 		t.Run(name, func(t *testing.T) {
