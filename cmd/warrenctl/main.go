@@ -40,6 +40,8 @@ import (
 	"github.com/cuemby/warren/internal/ctl/input/specflags"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/texts"
+	"github.com/cuemby/warren/internal/trust/access"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 const description = `Run containers on a cluster of machines.
@@ -102,6 +104,7 @@ func run(ctx context.Context, args []string, streams *output.Streams) int {
 	if len(args) == 0 {
 		args = []string{"--help"}
 	}
+	args = kindFirst(args)
 	called := findCommand(args)
 	parser := newParser(ctx, &c, streams, exit, called)
 	parsed, err := parser.Parse(args)
@@ -127,7 +130,7 @@ func run(ctx context.Context, args []string, streams *output.Streams) int {
 	if ctx.Err() != nil && connect.CodeOf(err) == connect.CodeCanceled {
 		err = failure.ErrInterrupted
 	}
-	report(streams, err)
+	reportTo(session.Role, streams, err)
 	session.Close()
 	return failure.ExitCode(err)
 }
@@ -201,9 +204,12 @@ func askedFor(parser *kong.Kong, err error) string {
 }
 
 // report prints an error.
-func report(s *output.Streams, err error) {
+func report(s *output.Streams, err error) { reportTo(warrenv1.Role_ROLE_UNSPECIFIED, s, err) }
+
+// reportTo is like report, and says whom a user with this role can ask to run the recommended commands.
+func reportTo(role warrenv1.Role, s *output.Streams, err error) {
 	for _, said := range failure.Describe(err, specflags.FlagOf) {
-		fmt.Fprintf(s.Err, "%s %s\n", s.Err.Paint(output.Bad, "error:"), texts.Clean(said, false))
+		fmt.Fprintf(s.Err, "%s %s\n", s.Err.Paint(output.Bad, "error:"), texts.Clean(access.WithWhomToAsk(role, said), false))
 	}
 	for _, line := range failure.Excerpts(err) {
 		s.Err.Printf("%s", line)

@@ -137,7 +137,7 @@ func (s *Session) inContext(without client.Options) (client.Options, error) {
 	if err != nil {
 		return without, fmt.Errorf("%w; `warrenctl context use local` returns to the manager on this machine", err)
 	}
-	s.keeper = contexts.NewKeeper(store, name, c, s.Now)
+	s.keeper, s.Role = contexts.NewKeeper(store, name, c, s.Now), c.Credentials.Identity().Role
 	o := client.Options{Addrs: c.Managers, Credentials: c.Credentials, Verified: s.keeper.Saw}
 	if len(without.Addrs) > 0 {
 		o.Addrs = without.Addrs

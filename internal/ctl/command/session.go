@@ -23,6 +23,8 @@ type Session struct {
 	*output.Streams
 	Connection Connection
 	keeper     *contexts.Keeper // nil if no context is used
+	// Role is the role of the context's user. It is unspecified without a context.
+	Role warrenv1.Role
 	// chosenImages are the images whose digests the user has written: see chooseImages.
 	chosenImages []string
 

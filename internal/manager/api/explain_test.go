@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -63,4 +64,15 @@ func TestExplainRemovedServiceWithKeptOutput(t *testing.T) {
 	}
 	_, err := ask(node, "shop_db")
 	Refused(t, err, connect.CodePermissionDenied, "may not ask about nodes")
+}
+
+func TestExplainForOperatorOfStack(t *testing.T) {
+	down := statetest.Node("n1", func(n *warrenv1.Node) { n.Status.State = warrenv1.NodeState_NODE_STATE_DOWN })
+	s := Serve(t, down, &warrenv1.Stack{Meta: &warrenv1.Meta{Id: "shop"}}, statetest.Replicated("shop", 1),
+		statetest.Replicated("shop_db", 1, InStack("shop")), statetest.Task("t1", "shop_db", 1, "n1"))
+	s.AsStackUser(StackOperator)
+	res := Must(s, s.Explain.Explain, &warrenv1.ExplainRequest{Ref: "shop"}) // the stack, and not the other's service
+	if res.GetObject() != warrenv1.EventObject_EVENT_OBJECT_STACK || !strings.HasSuffix(res.GetCauses()[0].GetRemedy(), `ask an admin to run "node rm"`) {
+		t.Errorf("got %v", res)
+	}
 }

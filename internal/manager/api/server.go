@@ -157,6 +157,7 @@ func New(o Options) (http.Handler, error) {
 		permission.memberStreams,                    // The same check, for each message of a stream.
 		ownNode,                                     // An agent can open a session only for its own node.
 		permission.ownStacks,                        // Some users may only use their own stacks.
+		remediesForRole,                             // Remedies say whom to ask for commands that the caller may not run.
 		validation,
 	)
 	// A dry run passes the steps above as a call of its own. The planned request then passes these.

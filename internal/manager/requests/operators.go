@@ -82,6 +82,15 @@ type operator struct {
 	reserved bool
 }
 
+// reservation returns the words for who may give programs access to their nodes: a clause that follows
+// the access, and whom the caller can ask.
+func (o operator) reservation() (clause, whom string) {
+	if o.Cluster().GetSpec().GetReserveHostAccess() {
+		return "which this cluster reserves for admins", "an admin"
+	}
+	return "which users of a stack may not give", "an operator of the whole cluster"
+}
+
 func operatorOf(s state.Snapshot, who caller.Caller) operator {
 	return operator{s, who, s.Cluster().GetSpec().GetReserveHostAccess() || pki.IsStackUser(who.Role)}
 }
@@ -114,7 +123,9 @@ func (o operator) checkChange(then state.Snapshot, change state.Change) error {
 	case *warrenv1.Volume:
 		folder := specs.NodeFolder(after.GetSpec().GetOptions())
 		if change.Before == nil && folder != "" && o.reserved && !admission.IsOffered(o.Snapshot, after.GetSpec().GetOptions()) {
-			return refusal.Errorf(refusal.Forbidden, "volume %s would give access to %s on the nodes, which this cluster reserves for admins: ask an admin to create the volume; operators can then use it", after.GetSpec().GetName(), folder)
+			clause, whom := o.reservation()
+			return refusal.Errorf(refusal.Forbidden, "volume %s would give access to %s on the nodes, %s: "+
+				"ask %s to create the volume; operators can then use it", after.GetSpec().GetName(), folder, clause, whom)
 		}
 	}
 	return nil
@@ -157,7 +168,8 @@ func (o operator) checkNewValue(secret *warrenv1.Secret) error {
 // change, or "". The rights of its author in Docker's API count only if `docker` is set.
 func (o operator) moreRights(p program, docker bool) string {
 	if access := o.reservedAccess(p.task); len(access) > 0 {
-		return fmt.Sprintf("has access to its nodes (%s), which this cluster reserves for admins: ask an admin", strings.Join(access, ", "))
+		clause, whom := o.reservation()
+		return fmt.Sprintf("has access to its nodes (%s), %s: ask %s", strings.Join(access, ", "), clause, whom)
 	}
 	if docker && o.callsAsOther(p.task, p.author) {
 		return fmt.Sprintf("can use Docker's API with the rights of %s: ask an operator of the whole cluster", p.author)
@@ -204,14 +216,15 @@ func (o operator) checkAccess(what string, before, after *warrenv1.ServiceSpec, 
 	if len(access) == 0 || sameLabels && proto.Equal(withoutAmounts(before), withoutAmounts(after)) {
 		return nil
 	}
+	clause, whom := o.reservation()
 	if len(o.reservedAccess(before.GetTask())) > 0 {
-		return refusal.Errorf(refusal.Forbidden, "%s has access to its nodes (%s), which this cluster reserves for admins: "+
-			"operators can only restart, scale and remove it, and change its limits and --update-… flags: ask an admin to make this change",
-			what, strings.Join(access, ", "))
+		return refusal.Errorf(refusal.Forbidden, "%s has access to its nodes (%s), %s: "+
+			"operators can only restart, scale and remove it, and change its limits and --update-… flags: ask %s to make this change",
+			what, strings.Join(access, ", "), clause, whom)
 	}
-	return refusal.Errorf(refusal.Forbidden, "%s would have access to its nodes (%s), which this cluster reserves for admins: remove these settings, or ask an admin to run the command; "+
+	return refusal.Errorf(refusal.Forbidden, "%s would have access to its nodes (%s), %s: remove these settings, or ask %s to run the command; "+
 		"an admin can also offer a folder of the nodes as a volume, and the setting docker-socket replaces a mount of Docker's socket",
-		what, strings.Join(access, ", "))
+		what, strings.Join(access, ", "), clause, whom)
 }
 
 // reservedAccess returns the settings of a template that only administrators may choose. It is
@@ -254,7 +267,9 @@ func CheckEntry(ctx context.Context, s state.Snapshot, t *warrenv1.Task, purpose
 		return refusal.Errorf(refusal.Forbidden, "task %s can use Docker's API with the rights of %s: only operators of the whole cluster may run commands there", TaskName(s, t), by)
 	}
 	if access := o.reservedAccess(template); len(access) > 0 {
-		return refusal.Errorf(refusal.Forbidden, "task %s has access to its node (%s), which this cluster reserves for admins: ask an admin to run the command", TaskName(s, t), strings.Join(access, ", "))
+		clause, whom := o.reservation()
+		return refusal.Errorf(refusal.Forbidden, "task %s has access to its node (%s), %s: ask %s to run the command",
+			TaskName(s, t), strings.Join(access, ", "), clause, whom)
 	}
 	return nil
 }

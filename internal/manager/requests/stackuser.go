@@ -101,6 +101,10 @@ func (u StackUser) CheckRequest(s state.Snapshot, message any) error {
 		}
 		return u.checkService(s, r.GetService())
 	case *warrenv1.ExplainRequest:
+		ownStack := s.Stack(r.GetRef()) != nil && u.checkStack(r.GetRef()) == nil
+		if ownStack && r.GetObject() == warrenv1.EventObject_EVENT_OBJECT_UNSPECIFIED && u.checkObject(s, r.GetObject(), r.GetRef()) != nil {
+			r.Object = warrenv1.EventObject_EVENT_OBJECT_STACK // an object that the user cannot see has the same name
+		}
 		if slices.Contains(ExplainedWhenRemoved, r.GetObject()) && !exists(s, r.GetRef()) {
 			return nil // FindRemoved checks the removed services with this name
 		}
@@ -147,7 +151,7 @@ func (u StackUser) checkService(s state.Snapshot, ref string) error {
 	if service, err := FindService(s, ref); err == nil && u.has(service.GetSpec()) {
 		return nil
 	}
-	return u.refuse("and not service %s", ref)
+	return u.refuse("and not service %s: no service there has this name", ref)
 }
 
 func (u StackUser) checkTask(s state.Snapshot, ref string) error {
@@ -195,7 +199,7 @@ func (u StackUser) checkObject(s state.Snapshot, kind warrenv1.EventObject, ref 
 			return u.checkSchedule(s, ref)
 		}
 	}
-	return u.refuse("and may not ask about nodes and volumes: `warrenctl why stack NAME` shows how they affect a stack")
+	return u.refuse("and may not ask about nodes, managers and volumes: `warrenctl why stack NAME` shows how they affect a stack")
 }
 
 // exists reports whether an object that can be explained has this name or id, or an id that starts so.

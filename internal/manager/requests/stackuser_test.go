@@ -34,6 +34,10 @@ func TestStackUserSeesAndChangesOnlyOwnStack(t *testing.T) {
 	}
 	_, err := Call(s, s.Tasks.GetTask, &warrenv1.GetTaskRequest{Ref: "t2"})
 	Refused(t, err, connect.CodePermissionDenied, "not task t2")
+	privileged := proto.CloneOf(s.Store.Snapshot().ServiceByName("shop_web").GetSpec())
+	privileged.Task.Container.Privileged = true
+	_, err = Call(s, s.Services.UpdateService, &warrenv1.UpdateServiceRequest{Ref: "shop_web", Spec: privileged})
+	Refused(t, err, connect.CodePermissionDenied, "ask an operator of the whole cluster")
 	moved := proto.CloneOf(s.Store.Snapshot().ServiceByName("shop_web").GetSpec())
 	moved.Labels = map[string]string{specs.StackLabel: "blog"}
 	_, err = Call(s, s.Services.UpdateService, &warrenv1.UpdateServiceRequest{Ref: "shop_web", Spec: moved})

@@ -65,6 +65,9 @@ func (r Rules) Check(who caller.Caller, procedure string) error {
 	if pki.IsStackUser(who.Role) && !slices.ContainsFunc(declared.GetRoles(), pki.IsStackUser) {
 		needed += ", for the whole cluster"
 	}
+	if pki.IsUser(who.Role) && slices.Contains(declared.GetRoles(), warrenv1.Role_ROLE_ADMIN) {
+		needed += ": ask " + whoCan(declared.GetRoles(), who.Role)
+	}
 	return refuse(connect.CodePermissionDenied, "%s may not call %s: this needs the role %s", who, procedure, needed)
 }
 

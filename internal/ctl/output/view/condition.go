@@ -27,7 +27,7 @@ func withConditions[T judged](t *output.Table, entries []T) *output.Table {
 		output.Column{Title: "CAUSE", Key: "Cause", Wide: well, Elastic: true})
 	for i, e := range entries {
 		c := e.GetCondition()
-		t.Rows[i].Cells = append(t.Rows[i].Cells, output.Cell{Text: capital(conditionState(c)), Colour: conditionColour(c)}, cell(c.GetReason()))
+		t.Rows[i].Cells = append(t.Rows[i].Cells, output.Cell{Text: capital(conditionState(c)), Colour: conditionColour(c)}, cell(output.OneLine(c.GetReason())))
 	}
 	return t
 }
@@ -99,7 +99,8 @@ type SystemProblem struct {
 	line string
 }
 
-// problems returns the problems of a cluster: first those of machines, which often cause the others.
+// problems returns the problems of a cluster: first those of machines, which often cause the others,
+// and last the services that lack a dependency.
 func (f Facts) problems(now time.Time) []SystemProblem {
 	all := []SystemProblem{}
 	add := func(kind, name string, c *warrenv1.Condition) {
@@ -122,11 +123,9 @@ func (f Facts) problems(now time.Time) []SystemProblem {
 	for _, e := range f.Volumes {
 		add("volume", e.GetVolume().GetSpec().GetName(), e.GetCondition())
 	}
-	for _, e := range f.Services {
-		// A job that has failed is a result, which its user or its schedule has received.
-		if !specs.JobEnded(e.GetService()) {
-			add("service", e.GetService().GetSpec().GetName(), e.GetCondition())
-		}
+	roots, followers := splitByDependencies(f.Services)
+	for _, e := range roots {
+		add("service", e.GetService().GetSpec().GetName(), e.GetCondition())
 	}
 	for _, a := range f.Alerts {
 		if a.GetObject() == warrenv1.EventObject_EVENT_OBJECT_SCHEDULE { // its condition is in no other list
@@ -134,5 +133,28 @@ func (f Facts) problems(now time.Time) []SystemProblem {
 			add("schedule", a.GetObjectName(), &warrenv1.Condition{State: a.GetState(), Since: a.GetSince(), Reason: why, Remedy: a.GetRemedy()})
 		}
 	}
+	for _, e := range followers {
+		add("service", e.GetService().GetSpec().GetName(), e.GetCondition())
+	}
 	return all
+}
+
+// splitByDependencies returns the services with problems. `followers` are those that depend on another
+// one of them. It leaves out jobs that have ended: their user or their schedule has received the result.
+func splitByDependencies(services []*warrenv1.ServiceEntry) (roots, followers []*warrenv1.ServiceEntry) {
+	wrong := map[string]bool{}
+	for _, e := range services {
+		wrong[e.GetService().GetSpec().GetName()] = specs.IsProblem(e.GetCondition().GetState())
+	}
+	for _, e := range services {
+		spec := e.GetService().GetSpec()
+		switch {
+		case !wrong[spec.GetName()] || specs.JobEnded(e.GetService()):
+		case slices.ContainsFunc(spec.GetDependsOn(), func(d *warrenv1.Dependency) bool { return wrong[d.GetService()] }):
+			followers = append(followers, e)
+		default:
+			roots = append(roots, e)
+		}
+	}
+	return roots, followers
 }

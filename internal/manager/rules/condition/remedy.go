@@ -150,11 +150,12 @@ var placementRemedies = map[warrenv1.NodeFilter]string{
 	warrenv1.NodeFilter_NODE_FILTER_AGENT_VERSION: "upgrade warren-agent on the nodes: `warrenctl node ls` shows their versions",
 	warrenv1.NodeFilter_NODE_FILTER_SUBNET:        lookAtOverlay,
 	warrenv1.NodeFilter_NODE_FILTER_OVERLAY:       lookAtOverlay,
-	warrenv1.NodeFilter_NODE_FILTER_PORT:          "add a node or scale the service down, because only one task on each node can use the port; or publish another port instead: `warrenctl service update {service} --publish-rm PORT:TARGET --publish-add NEW:TARGET`",
-	warrenv1.NodeFilter_NODE_FILTER_CPU:           "reserve less CPU (`warrenctl service update {service} --reserve-cpu CPUS`), scale a service down, or add a node",
-	warrenv1.NodeFilter_NODE_FILTER_MEMORY:        "reserve less memory (`warrenctl service update {service} --reserve-memory SIZE`), scale a service down, or add a node",
-	warrenv1.NodeFilter_NODE_FILTER_DEVICES:       "reserve fewer devices (`warrenctl service update {service} --generic-resource-add KIND=COUNT`), scale a service down, or add a node with such devices: `warrenctl node describe NODE` shows the devices of a node, which come from its CDI files",
-	warrenv1.NodeFilter_NODE_FILTER_MAX_PER_NODE:  "allow more tasks on each node (`warrenctl service update {service} --replicas-max-per-node NUMBER`), or add a node",
+	warrenv1.NodeFilter_NODE_FILTER_PORT: "add a node or scale the service down, because only one task on each node can use the port; " +
+		"or publish another port instead: `warrenctl service update {service} --publish-rm PORT:TARGET --publish-add NEW:TARGET`",
+	warrenv1.NodeFilter_NODE_FILTER_CPU:          "reserve less CPU (`warrenctl service update {service} --reserve-cpu CPUS`), scale a service down, or add a node",
+	warrenv1.NodeFilter_NODE_FILTER_MEMORY:       "reserve less memory (`warrenctl service update {service} --reserve-memory SIZE`), scale a service down, or add a node",
+	warrenv1.NodeFilter_NODE_FILTER_DEVICES:      "reserve fewer devices (`warrenctl service update {service} --generic-resource-add KIND=COUNT`), scale a service down, or add a node with such devices: `warrenctl node describe NODE` shows the devices of a node, which come from its CDI files",
+	warrenv1.NodeFilter_NODE_FILTER_MAX_PER_NODE: "allow more tasks on each node (`warrenctl service update {service} --replicas-max-per-node NUMBER`), or add a node",
 }
 
 // These are the scheduler's filters in three groups. The first group is the easiest for a user who

@@ -1,0 +1,92 @@
+package access
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/cuemby/warren/internal/trust/pki"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	api "github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
+)
+
+// commands lists the commands of warrenctl that remedies recommend, by an RPC that needs the same role.
+var commands = map[string][]string{
+	api.ExplainServiceExplainProcedure: {"why", "logs", "service logs", "service ps", "service history", "job logs", "job ps"},
+	api.NodeServiceListNodesProcedure: {
+		"why node", "why volume", "why manager", "node ls", "node describe", "network check", "route ls", "system df", "volume ls",
+	},
+	api.ServiceServiceUpdateServiceProcedure: {
+		"service update", "service abort", "service accept", "service promote", "service resume", "service rollback", "service rm",
+		"job rerun", "job stop", "job rm", "schedule run", "schedule resume", "schedule update", "secret update",
+	},
+	api.VolumeServiceMoveVolumeProcedure: {
+		"volume adopt", "volume backup", "volume move", "volume restore", "volume rm", "system prune", "registry login",
+	},
+	api.NodeServiceUpdateNodeProcedure: {
+		"node activate", "node drain", "node rm", "node stop-tasks", "node update", "manager rm", "machine add",
+		"cluster update", "cluster join-token", "alert test",
+	},
+}
+
+var (
+	quotedCommand = regexp.MustCompile("`warrenctl ([a-z]+)( [a-z_.0-9-]+)?")
+	declaredRules = sync.OnceValue(NewRules)
+)
+
+// WithWhomToAsk returns a remedy for a user with the given role. If the role may not run commands that
+// the remedy quotes, the result ends with who can run them.
+func WithWhomToAsk(role warrenv1.Role, remedy string) string {
+	if !pki.IsUser(role) || role == warrenv1.Role_ROLE_ADMIN {
+		return remedy
+	}
+	var people []string
+	refused := map[string][]string{} // the commands, by who can run them
+	for _, m := range quotedCommand.FindAllStringSubmatch(remedy, -1) {
+		command := m[1] + m[2]
+		roles := rolesFor(command)
+		if roles == nil { // the second word may be the name of an object
+			command = m[1]
+			roles = rolesFor(command)
+		}
+		if roles == nil || slices.Contains(roles, role) {
+			continue
+		}
+		who := whoCan(roles, role)
+		if refused[who] == nil {
+			people = append(people, who)
+		}
+		if quoted := fmt.Sprintf("%q", command); !slices.Contains(refused[who], quoted) {
+			refused[who] = append(refused[who], quoted)
+		}
+	}
+	for _, who := range people {
+		remedy += fmt.Sprintf("; ask %s to run %s", who, strings.Join(refused[who], " or "))
+	}
+	return remedy
+}
+
+// rolesFor returns the roles that may run a command, or nil if the command is unknown.
+func rolesFor(command string) []warrenv1.Role {
+	for procedure, names := range commands {
+		if slices.Contains(names, command) {
+			return declaredRules()[procedure].GetRoles()
+		}
+	}
+	return nil
+}
+
+// whoCan returns whom a user with the role `asker` can ask for something that needs one of the roles.
+func whoCan(roles []warrenv1.Role, asker warrenv1.Role) string {
+	switch {
+	case !slices.Contains(roles, warrenv1.Role_ROLE_OPERATOR):
+		return "an admin"
+	case !pki.IsStackUser(asker):
+		return "an operator"
+	case slices.Contains(roles, warrenv1.Role_ROLE_STACK_OPERATOR):
+		return "an operator of the stack"
+	}
+	return "an operator of the whole cluster"
+}
