@@ -15,7 +15,7 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// fakeRaft is a leader of three managers.
+// fakeRaft is a leader of four managers, of which m3 has no vote.
 type fakeRaft struct {
 	state.Proposer
 	mu      sync.Mutex
@@ -40,11 +40,11 @@ func (f *fakeRaft) Changed() <-chan struct{} {
 func (f *fakeRaft) Reachable() map[string]bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return map[string]bool{"m1": true, "m2": f.away != "m2", "m3": f.away != "m3"}
+	return map[string]bool{"m1": true, "m2": f.away != "m2", "m3": f.away != "m3", "m4": f.away != "m4"}
 }
 
 func (f *fakeRaft) Servers() []consensus.Server {
-	return []consensus.Server{{ID: "m1", Voter: true}, {ID: "m2", Voter: true}, {ID: "m3"}}
+	return []consensus.Server{{ID: "m1", Voter: true}, {ID: "m2", Voter: true}, {ID: "m3"}, {ID: "m4", Voter: true}}
 }
 
 func TestUnreachableManagersAreRecorded(t *testing.T) {
@@ -56,7 +56,7 @@ func TestUnreachableManagersAreRecorded(t *testing.T) {
 		lead := func() (resign func()) {
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan error)
-			go func() { ended <- trackReachable(ctx, raft, store) }()
+			go func() { ended <- trackReachable(ctx, raft, "m1", store) }()
 			return func() {
 				cancel()
 				if err := <-ended; !errors.Is(err, context.Canceled) {
@@ -93,5 +93,23 @@ func TestUnreachableManagersAreRecorded(t *testing.T) {
 			t.Error("the manager is back, and still recorded as away")
 		}
 		resign()
+
+		// A new leader need not wait if it has missed the manager itself, or if the quorum needs the manager.
+		for _, next := range []string{"", "m4"} {
+			raft.lose("m2")
+			resign = lead()
+			synctest.Wait()
+			if next != "" {
+				resign()
+				raft.lose(next)
+				resign = lead()
+			}
+			raft.lose(next)
+			synctest.Wait()
+			if away("m2") {
+				t.Errorf("while %q is away: the manager is back, and still recorded as away", next)
+			}
+			resign()
+		}
 	})
 }
