@@ -58,6 +58,8 @@ func (f explain) run(ctx context.Context, s *Session, object warrenv1.EventObjec
 	}
 	switch c := res.GetCondition(); {
 	case err != nil || !f.Check:
+	case c.GetStopped():
+		err = fmt.Errorf("%s %s: stopped", view.Object(res.GetObject()), res.GetName())
 	case specs.IsProblem(c.GetState()):
 		err = fmt.Errorf("%s %s: %s", view.Object(res.GetObject()), res.GetName(), texts.Enum(c.GetState()))
 	case c == nil && len(res.GetCauses()) > 0:

@@ -68,8 +68,8 @@ func TestFirewallCheckReportsBlockedPackets(t *testing.T) {
 			"ufw blocks port 7421/udp from other nodes and DNS queries of tasks: run `ufw allow 7421/udp` and `ufw allow in on warren0 to any port 53`"}},
 		"ufw with Warren's rules": {"iptables-restore", strings.Replace(ufwRules, "%", "-A ufw-user-input -p udp --dport 7421 -j ACCEPT\n-A ufw-user-input -i warren0 -p udp --dport 53 -j ACCEPT", 1), nil},
 		"iptables-legacy":         {"iptables-legacy-restore", "*filter\n:INPUT ACCEPT [0:0]\n-A INPUT -i warren0 -j REJECT\nCOMMIT\n", nil}, // the check reads only the rules of the default iptables program
-		"iptables for one link": {"iptables-restore", "*filter\n:INPUT ACCEPT [0:0]\n-A INPUT -i eth0 -p udp -j DROP\nCOMMIT\n", []string{"the chain INPUT of iptables " +
-			"blocks port 7421/udp from other nodes: change it to accept port 7421/udp"}},
+		"iptables for one link": {"iptables-restore", "*filter\n:INPUT ACCEPT [0:0]\n-A INPUT -i eth0 -p udp -j DROP\nCOMMIT\n", []string{"the chain " +
+			"INPUT of iptables blocks port 7421/udp from other nodes: change it to accept port 7421/udp"}},
 		"ip6tables":                {"ip6tables-restore", "*filter\n:INPUT DROP [0:0]\nCOMMIT\n", []string{"the chain INPUT of ip6tables blocks port 7421/udp"}},
 		"only rules of forwarding": {"iptables -A FORWARD -j DROP", "", nil},
 		"rules of forwarding":      {"iptables-restore", "*filter\n:INPUT ACCEPT [0:0]\n:FORWARD DROP [0:0]\n-A FORWARD -j DROP\nCOMMIT\n", nil},

@@ -116,6 +116,10 @@ func TestServiceCondition(t *testing.T) {
 			objects: []state.Object{statetest.Replicated("web", 1, onlyOn("n2")), web("a", 1, onDownNode, ended(lost, time.Second)), web("b", 1, notReady(""))},
 			want:    "down: web.1: no node fits; node n2 is down", valid: 9 * time.Second,
 		},
+		"only task stops": {
+			objects: []state.Object{one, web("a", 1, statetest.Desired(warrenv1.DesiredState_DESIRED_STATE_SHUTDOWN))},
+			want:    "down: web.1: is being stopped",
+		},
 		"lost task is replaced": {
 			objects: []state.Object{one, web("a", 1, onDownNode, ended(lost, time.Second)), web("b", 1, starts)},
 			want:    "down: web.1: was lost with node n2, and its replacement is preparing", since: time.Second,

@@ -200,12 +200,8 @@ func (s Judge) startingCause(t *warrenv1.Task) cause {
 	c.rank, c.key = inProgress, status.GetState().String()
 	c.message = "is " + texts.Enum(status.GetState()) + reasonSuffix(status.GetMessage())
 	if status.GetState() == warrenv1.TaskState_TASK_STATE_ASSIGNED {
-		for _, data := range s.copiesOf(t) {
-			if hold := data.GetHold(); hold != nil {
-				c.key += data.GetVolumeName()
-				c.message += fmt.Sprintf("; a %s of volume %s is in progress", texts.Enum(hold.GetOperation()), data.GetVolumeName())
-			}
-		}
+		held := texts.WithPrefix("; ", s.volumeOperation(t))
+		c.key, c.message = c.key+held, c.message+held
 	}
 	return c
 }

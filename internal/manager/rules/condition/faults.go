@@ -23,7 +23,7 @@ func (s Judge) faultCause(n *warrenv1.Node, f *warrenv1.NodeFault) cause {
 		free += "; `warrenctl system prune --node " + name + "` removes unused images"
 	}
 	if specs.HasVolumes(fs) {
-		free += "; `warrenctl volume ls` lists volumes that you may not need"
+		free += "; `warrenctl volume ls` lists volumes that you may not need; `warrenctl volume move VOLUME --to NODE` moves one"
 	}
 	switch f.GetKind() {
 	case specs.RuntimeFault:

@@ -61,6 +61,9 @@ func TestFaultsOfNodesShowInServices(t *testing.T) {
 		statetest.Task("m1", "admin", 1, "blocked", running),
 	).Snapshot()
 	j := New(s, statetest.Epoch.Add(time.Hour))
+	if c := j.OfNode(s.Node("frozen")); !strings.Contains(c.String(), "saved") {
+		t.Errorf("the service whose task cannot stop is not affected: %v", c)
+	}
 	for name, want := range map[string]struct {
 		state  warrenv1.ConditionState
 		reason string

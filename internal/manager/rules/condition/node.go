@@ -45,7 +45,8 @@ func workingSince(n *warrenv1.Node) time.Time {
 func (s Judge) affectedByNode(n *warrenv1.Node) (objects []*warrenv1.AffectedObject) {
 	services := s.entering(n)
 	for t := range s.TasksByNode(n.GetMeta().GetId()) {
-		if lifecycle.Wanted(t) || isDown(n) && t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_LOST {
+		state := t.GetStatus().GetState()
+		if lifecycle.Wanted(t) || !lifecycle.Ended(state) || isDown(n) && state == warrenv1.TaskState_TASK_STATE_LOST {
 			services = append(services, s.Service(t.GetServiceId()))
 		}
 	}

@@ -221,12 +221,23 @@ func (s Judge) RolloutRemedy(service *warrenv1.Service, p *warrenv1.ServiceProgr
 	return ""
 }
 
-// FailedRun returns the cause if a run of a schedule has failed since the last success, or nil.
+// FailedRun returns the cause if a run of a schedule has failed since the last success, or nil. A user
+// who pauses the schedule accepts the failure.
 func (s Judge) FailedRun(schedule *warrenv1.Schedule) *warrenv1.Cause {
-	for _, c := range s.scheduleCauses(schedule) {
-		if c.key == "failed" {
-			return causes{c}.list()[0]
-		}
+	if c, failed := s.failedRun(schedule); failed {
+		return causes{c}.list()[0]
 	}
 	return nil
+}
+
+func (s Judge) failedRun(schedule *warrenv1.Schedule) (c cause, failed bool) {
+	if schedule.GetSpec().GetPaused() && specs.LostCopy(schedule) == "" {
+		return c, false
+	}
+	for _, c := range s.scheduleCauses(schedule) {
+		if c.key == "failed" {
+			return c, true
+		}
+	}
+	return c, false
 }

@@ -206,6 +206,10 @@ func (s Judge) slotCauses(all *causes, service *warrenv1.Service, in *slot.Slot)
 		if last, failed := s.lastEnd(service, in); failed {
 			last.message += s.nextAttempt(service, in)
 			all.add(last)
+		} else if len(in.Ending) > 0 {
+			c, held := s.newCause(in.Ending[0]), texts.WithPrefix("; ", s.volumeOperation(in.Ending[0]))
+			c.rank, c.key, c.message = inProgress, "stopping"+held, "is being stopped"+held
+			all.add(c)
 		}
 	}
 }

@@ -32,11 +32,9 @@ func (s Judge) failedSchedules(stack *warrenv1.Stack) (all causes) {
 		if schedule.GetSpec().GetLabels()[specs.StackLabel] != stack.GetMeta().GetId() {
 			continue
 		}
-		for _, c := range s.scheduleCauses(schedule) {
-			if c.key == "failed" {
-				c.state, c.message = Degraded, "schedule "+schedule.GetMeta().GetId()+": "+c.message
-				all = append(all, c)
-			}
+		if c, failed := s.failedRun(schedule); failed {
+			c.state, c.message = Degraded, "schedule "+schedule.GetMeta().GetId()+": "+c.message
+			all = append(all, c)
 		}
 	}
 	return all

@@ -32,14 +32,19 @@ func TestStackCombinesServicesWithSameCause(t *testing.T) {
 }
 
 func TestFailedScheduleDegradesStack(t *testing.T) {
-	got := judge(t, shop, &warrenv1.Schedule{
+	schedule := &warrenv1.Schedule{
 		Meta: &warrenv1.Meta{Id: "cron"},
 		Spec: &warrenv1.ScheduleSpec{Name: "cron", Cron: "0 3 * * *", Labels: map[string]string{specs.StackLabel: "shop"}},
 		Runs: []*warrenv1.ScheduleRun{{Number: 1, State: warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_FAILED, EndedAt: ago(time.Minute)}},
-	}).ExplainStack(shop)
+	}
+	got := judge(t, shop, schedule).ExplainStack(shop)
 	if c := got.GetCondition(); c.GetState() != condition.Degraded || !strings.HasPrefix(c.GetReason(), "schedule cron: run 1 failed") ||
 		len(got.GetCauses()) != 1 {
 		t.Errorf("got %v", got)
+	}
+	schedule.Spec.Paused = true
+	if c := judge(t, shop, schedule).OfStack(shop); c.GetState() != condition.Working {
+		t.Errorf("after a pause: got %v", c)
 	}
 }
 

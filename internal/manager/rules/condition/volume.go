@@ -226,3 +226,13 @@ func (s Judge) lostCopies(t *warrenv1.Task, volumes ...string) (lost []*warrenv1
 	}
 	return lost
 }
+
+// volumeOperation describes a backup, restore or move of one of a task's volumes, or returns "".
+func (s Judge) volumeOperation(t *warrenv1.Task) string {
+	for _, c := range s.copiesOf(t) {
+		if hold := c.GetHold(); hold != nil {
+			return fmt.Sprintf("a %s of volume %s is in progress", texts.Enum(hold.GetOperation()), c.GetVolumeName())
+		}
+	}
+	return ""
+}
