@@ -19,8 +19,9 @@ trap 'exit 130' INT TERM
 
 git worktree add --quiet --detach "$tree" "$commit"
 # The programs get the placeholder instead of the dashboard, which would need npm's packages.
+# Older commits have the page in the second folder.
 echo "Building commit $(basename "$tree")"
-if ! { make -C "$tree" --old-file=internal/webui/dist/index.html build &&
+if ! { make -C "$tree" --old-file=internal/{webui,dashboard}/dist/index.html build &&
 	go build -C "$tree" -o build/bench ./test/bench; } >"$parent/log" 2>&1; then
 	tail -n 20 "$parent/log" >&2
 	echo "make bench: commit $wanted cannot be built: choose another one" >&2
