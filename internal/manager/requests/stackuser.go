@@ -348,7 +348,7 @@ func (u StackUser) owns(s state.Snapshot, o state.Object) bool {
 }
 
 // foreign returns what an object lets programs reach outside the user's stacks: networks, secrets,
-// configs, volumes, file servers and folders of the nodes.
+// configs, volumes, file servers, folders of the nodes, and the requests of other services.
 func (u StackUser) foreign(s state.Snapshot, o state.Object) (uses []string) {
 	var spec *warrenv1.ServiceSpec
 	switch o := o.(type) {
@@ -366,6 +366,11 @@ func (u StackUser) foreign(s state.Snapshot, o state.Object) (uses []string) {
 		return nil
 	}
 	uses = append(uses, u.foreignImages(s, spec.GetTask())...)
+	for _, route := range spec.GetRoutes() {
+		if u.sharesHost(s, route.GetHost()) {
+			uses = append(uses, "the route "+specs.RouteAddress(route)+", whose host name also leads to a service outside the stack")
+		}
+	}
 	for name := range specs.Networks(spec) {
 		if !u.has(s.Network(name).GetSpec()) {
 			uses = append(uses, "network "+name)
@@ -394,6 +399,19 @@ func (u StackUser) foreign(s state.Snapshot, o state.Object) (uses []string) {
 		}
 	}
 	return uses
+}
+
+// sharesHost reports whether a service outside the user's stacks has a route for a host name, or for a
+// wildcard that matches it. Another route for this name could take a part of the service's requests.
+func (u StackUser) sharesHost(s state.Snapshot, host string) bool {
+	_, domain, _ := strings.Cut(host, ".")
+	matches := func(r *warrenv1.Route) bool { return r.GetHost() == host || r.GetHost() == "*."+domain }
+	for service := range s.Services() {
+		if slices.ContainsFunc(service.GetSpec().GetRoutes(), matches) && !u.has(service.GetSpec()) {
+			return true
+		}
+	}
+	return false
 }
 
 // foreignName describes a volume whose name does not start with that of one of the user's stacks. If the

@@ -69,6 +69,16 @@ func TestStackUserDeploysWithoutReachingOthers(t *testing.T) {
 	if _, err := s.Deploy(blog); err != nil {
 		t.Fatal(err)
 	}
+	web := Spec("web")
+	web.Routes = []*warrenv1.Route{{Host: "blog.test", Port: 80}, {Host: "*.blog.test", Port: 80}}
+	if _, err := s.Services.CreateService(t.Context(), &warrenv1.CreateServiceRequest{Spec: web}); err != nil {
+		t.Fatal(err)
+	}
+	withRoute := func(host, path string) func(*warrenv1.DeployStackRequest) {
+		return func(r *warrenv1.DeployStackRequest) {
+			r.Spec.Services[0].Routes = []*warrenv1.Route{{Host: host, Path: path, Port: 80}}
+		}
+	}
 	root := s.Caller
 	s.AsStackUser(StackDeployer)
 	if _, err := s.Deploy(StackOf("k1", Spec("shop_web", WithKey))); err != nil {
@@ -84,9 +94,11 @@ func TestStackUserDeploysWithoutReachingOthers(t *testing.T) {
 		return r.GetSpec().GetServices()[0].GetTask().GetContainer()
 	}
 	for want, edit := range map[string]func(*warrenv1.DeployStackRequest){
-		"network blog_default": onNetwork,
-		"secret blog_key":      func(r *warrenv1.DeployStackRequest) { container(r).Secrets[0].Name = "blog_key" },
-		"volume blog_data":     func(r *warrenv1.DeployStackRequest) { container(r).Mounts[0].Source = "blog_data" },
+		"network blog_default":  onNetwork,
+		"route blog.test/login": withRoute("blog.test", "/login"),
+		"route a.blog.test":     withRoute("a.blog.test", ""),
+		"secret blog_key":       func(r *warrenv1.DeployStackRequest) { container(r).Secrets[0].Name = "blog_key" },
+		"volume blog_data":      func(r *warrenv1.DeployStackRequest) { container(r).Mounts[0].Source = "blog_data" },
 		"the files :/export (nfs)": func(r *warrenv1.DeployStackRequest) {
 			r.Spec.Volumes = append(r.Spec.Volumes, &warrenv1.VolumeSpec{Name: "shop_files", Options: map[string]string{"type": "nfs", "device": ":/export", "o": "addr=10.0.0.1"}})
 		},
@@ -113,6 +125,7 @@ func TestStackUserDeploysWithoutReachingOthers(t *testing.T) {
 	}
 	s.AsStackUser(StackDeployer)
 	shared.SecretValues = [][]byte{[]byte("k2")}
+	withRoute("shop.test", "/login")(shared) // a free host name
 	if _, err := s.Deploy(shared); err != nil {
 		t.Errorf("deploy with the network that the stack uses already: %v", err)
 	}
