@@ -5,13 +5,24 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// awaitMoves waits until no more tasks can leave a drained node, or until drainTimeout has passed. It
+// drainLimit returns how long the tasks of a node have to move. `services` are those of these tasks.
+func drainLimit(services map[string]*warrenv1.ServiceEntry) time.Duration {
+	for _, e := range services {
+		if spec := e.GetService().GetSpec(); spec.GetReplicated() != nil && specs.HasLocalVolumes(spec.GetTask()) {
+			return dataDrainTimeout
+		}
+	}
+	return drainTimeout
+}
+
+// awaitMoves waits until no more tasks can leave a drained node, or until drainLimit has passed. It
 // reports whether tasks remain that fit on no other node. `services` are those of the node's tasks.
 func (u *upgrade) awaitMoves(ctx context.Context, t *machine, services map[string]*warrenv1.ServiceEntry) (stuck bool, err error) {
-	began := time.Now()
+	end := time.Now().Add(drainLimit(services))
 	err = u.await(ctx, t, 2*drainTimeout, func(ctx context.Context) (string, error) {
 		const silent = "the managers do not answer"
 		remaining, err := u.ListTasks(ctx, "", t.node.GetMeta().GetId(), true)
@@ -21,7 +32,7 @@ func (u *upgrade) awaitMoves(ctx context.Context, t *machine, services map[strin
 		stuck = false
 		for id, service := range services {
 			remains := slices.ContainsFunc(remaining, func(e *warrenv1.TaskEntry) bool { return e.GetTask().GetServiceId() == id })
-			if !remains || service.GetService().GetSpec().GetGlobal() != nil || time.Since(began) > drainTimeout {
+			if !remains || service.GetService().GetSpec().GetGlobal() != nil || time.Now().After(end) {
 				continue
 			}
 			tasks, err := u.ListTasks(ctx, id, "", true)

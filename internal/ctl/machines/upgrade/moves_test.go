@@ -26,3 +26,20 @@ func TestFitsNowhere(t *testing.T) {
 		}
 	}
 }
+
+func TestDrainIsShortWhileDatabaseIsStopped(t *testing.T) {
+	service := func(mounts ...*warrenv1.Mount) *warrenv1.ServiceEntry {
+		return &warrenv1.ServiceEntry{Service: &warrenv1.Service{Spec: &warrenv1.ServiceSpec{
+			Mode: &warrenv1.ServiceSpec_Replicated{Replicated: &warrenv1.ReplicatedMode{}},
+			Task: &warrenv1.TaskSpec{Container: &warrenv1.ContainerSpec{Mounts: mounts}},
+		}}}
+	}
+	services := map[string]*warrenv1.ServiceEntry{"web": service()}
+	if got := drainLimit(services); got != drainTimeout {
+		t.Errorf("without data on the node, the limit is %s", got)
+	}
+	services["db"] = service(&warrenv1.Mount{Type: warrenv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data"})
+	if got := drainLimit(services); got != dataDrainTimeout {
+		t.Errorf("with data on the node, the limit is %s", got)
+	}
+}

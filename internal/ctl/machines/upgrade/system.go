@@ -19,6 +19,9 @@ const (
 	// drainTimeout is how long tasks have to move to other nodes before a restart. The remaining tasks
 	// stop after this time.
 	drainTimeout = 5 * time.Minute
+	// dataDrainTimeout replaces drainTimeout if tasks have their data on the machine. They stop at once, and
+	// the replacements of other tasks may not become healthy without them.
+	dataDrainTimeout = 30 * time.Second
 	// bootTimeout limits how long a machine may need to restart. Large servers need minutes.
 	bootTimeout = 20 * time.Minute
 	// callTimeout limits a call to a machine that is about to stop, or that has just started.
@@ -98,7 +101,6 @@ func (u *upgrade) restart(ctx context.Context, t *machine) (err error) {
 		return u.awaitNode(ctx, t, before)
 	}
 	u.step(t, "moving its tasks to other nodes")
-	limit := drainTimeout
 	was := t.node.GetSpec().GetAvailability()
 	set := func(ctx context.Context, availability warrenv1.NodeAvailability, within *time.Duration) (*warrenv1.Node, error) {
 		res, err := u.ChangeNode(ctx, id, within, func(spec *warrenv1.NodeSpec) {
@@ -111,6 +113,7 @@ func (u *upgrade) restart(ctx context.Context, t *machine) (err error) {
 	if err != nil {
 		return err
 	}
+	limit := drainLimit(running)
 	n, err := set(ctx, warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN, &limit)
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@ package progress
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -53,7 +54,7 @@ func (b *Board) Fail(name string) {
 	i := slices.IndexFunc(b.lines, func(l boardLine) bool { return l.name == name })
 	step := "failed"
 	if i >= 0 {
-		step += ": " + b.lines[i].step
+		step += ": " + strings.TrimPrefix(b.lines[i].step, "failed: ")
 	}
 	b.mu.Unlock()
 	b.set(boardLine{name: name, step: step, colour: output.Bad})
