@@ -63,15 +63,26 @@ func MayComplete(service *warrenv1.Service) bool {
 //
 // Other dependencies do not count, because an update of a client must be possible while its database is
 // unhealthy. But a migration that has failed in an earlier deploy still holds back the release.
+//
+// A job or a migration also waits for each required dependency that does not meet its condition now.
+// Its program runs only once, and would fail without its database.
 func Awaited(s state.Snapshot, service *warrenv1.Service) (awaited []*warrenv1.AwaitedService) {
 	written := service.GetMeta().GetUpdatedAt().AsTime()
+	needs := func(d *warrenv1.Dependency, other *warrenv1.Service) bool {
+		if d.GetOptional() || !specs.IsJob(service.GetSpec()) && !RunsToEnd(s, service) {
+			return false
+		}
+		met, _, _ := Meets(s, other, d.GetCondition())
+		return !met
+	}
 	for _, d := range service.GetSpec().GetDependsOn() {
 		other := s.ServiceByName(d.GetService())
 		switch {
 		case other == nil || withdrawn(other):
 		case rolledBackSince(other, written):
 			awaited = append(awaited, &warrenv1.AwaitedService{Service: d.GetService(), Revision: other.GetRollout().GetFrom()})
-		case d.GetCondition() == completed, changing(other), !other.GetMeta().GetCreatedAt().AsTime().Before(written):
+		case d.GetCondition() == completed, changing(other), !other.GetMeta().GetCreatedAt().AsTime().Before(written),
+			needs(d, other):
 			awaited = append(awaited, &warrenv1.AwaitedService{Service: d.GetService(), Revision: other.GetRevision()})
 		}
 	}

@@ -45,7 +45,7 @@ func meets(s state.Snapshot, service *warrenv1.Service, condition warrenv1.Depen
 		if !wanted.includes(&slots[i]) {
 			continue
 		}
-		if slotMeets(service, &slots[i], condition, onlyCurrent) {
+		if slotMeets(s, service, &slots[i], condition, onlyCurrent) {
 			missing--
 		} else if task == nil {
 			task, problem = problemOf(service, &slots[i])
@@ -70,11 +70,13 @@ func Completed(s state.Snapshot, service *warrenv1.Service) bool {
 	return met
 }
 
-// slotMeets reports whether a slot has a task that meets a condition.
-func slotMeets(service *warrenv1.Service, s *slot.Slot, condition warrenv1.DependencyCondition, onlyCurrent bool) bool {
+// slotMeets reports whether a slot has a task that meets a condition. The last reported state of a
+// task on a node that is down does not count.
+func slotMeets(snapshot state.Snapshot, service *warrenv1.Service, s *slot.Slot, condition warrenv1.DependencyCondition, onlyCurrent bool) bool {
 	has := func(reached func(*warrenv1.Task) bool) bool {
 		return slices.ContainsFunc(s.Live, func(t *warrenv1.Task) bool {
-			return reached(t) && (!onlyCurrent || t.GetRevision() == service.GetRevision())
+			down := snapshot.Node(t.GetNodeId()).GetStatus().GetState() == warrenv1.NodeState_NODE_STATE_DOWN
+			return reached(t) && !down && (!onlyCurrent || t.GetRevision() == service.GetRevision())
 		})
 	}
 	switch condition {
