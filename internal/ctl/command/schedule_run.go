@@ -38,7 +38,12 @@ func (c *ScheduleRun) Run(ctx context.Context, s *Session) error {
 		s.Err.Printf("The backup has started. `warrenctl schedule history %s` shows its result.", c.Schedule)
 		return nil
 	}
+	warned := ""
 	run, err := s.awaitRun(ctx, c.Schedule, res.GetRun(), func(run *warrenv1.ScheduleRun) bool {
+		if m := run.GetMessage(); !isJob && run.GetEndedAt() == nil && m != "" && m != warned {
+			warned = m
+			s.warn([]string{m})
+		}
 		return run.GetEndedAt() != nil || isJob && run.GetServiceId() != ""
 	})
 	switch {

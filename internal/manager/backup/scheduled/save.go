@@ -62,6 +62,8 @@ type saved struct {
 	copy *warrenv1.VolumeCopy
 	// manager is the hostname of this manager if only its disk has the file.
 	manager string
+	// written is false if an earlier leader has written the file.
+	written bool
 }
 
 // finalError is an error that will not disappear by itself, so the backup is not tried again.
@@ -205,7 +207,7 @@ func (a *attempt) run(ctx context.Context, run *warrenv1.ScheduleRun) (saved, er
 			return saved{}, err
 		}
 	}
-	if result.size == 0 {
+	if result.written = result.size == 0; result.written {
 		if result.size, err = a.write(ctx, name); err != nil {
 			return saved{}, err
 		}

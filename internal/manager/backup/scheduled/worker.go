@@ -158,6 +158,7 @@ func isSchedule(c state.Change) bool {
 func (w *Worker) carryOut(ctx context.Context, key runKey, schedule *warrenv1.Schedule, run *warrenv1.ScheduleRun) {
 	logger := w.o.Logger.With("schedule", schedule.GetSpec().GetName(), "run", run.GetNumber())
 	began, stops := time.Now(), 0
+	data := run.GetDataId() // of the copy that earlier attempts tried to save, also those of earlier leaders
 	for wait := firstWait; ; wait = min(2*wait, lastWait) {
 		queued := time.Now()
 		select {
@@ -167,6 +168,17 @@ func (w *Worker) carryOut(ctx context.Context, key runKey, schedule *warrenv1.Sc
 		}
 		began = began.Add(time.Since(queued)) // retryTime does not include the wait for a slot
 		attempted := time.Now()
+		c := schedules.SavedCopy(w.o.Store.Snapshot(), schedule.GetSpec().GetVolumeBackup())
+		if data != "" && c != nil && c.GetDataId() != data {
+			// Nobody expects that a run which was due long ago stops a database that was just restored.
+			<-w.slots
+			w.record(ctx, key, func(run *warrenv1.ScheduleRun) {
+				run.State, run.EndedAt = warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_STOPPED, timestamppb.Now()
+				run.Message = "volume " + c.GetVolumeName() + " was restored or replaced while the run waited"
+			})
+			return
+		}
+		data = cmp.Or(data, c.GetDataId())
 		saved, err := w.save(ctx, schedule, run)
 		<-w.slots
 		if ctx.Err() != nil {
@@ -179,6 +191,10 @@ func (w *Worker) carryOut(ctx context.Context, key runKey, schedule *warrenv1.Sc
 				run.File, run.SizeBytes, run.Message = saved.file, saved.size, saved.note
 				run.Node, run.DataId = w.o.Store.Snapshot().Hostname(saved.copy.GetNodeId()), saved.copy.GetDataId()
 				run.Manager, run.Volume = saved.manager, saved.copy.GetVolumeName()
+				if saved.written {
+					// The start is the date of the backup, from which a restore computes the lost period.
+					run.StartedAt = timestamppb.New(attempted)
+				}
 			})
 			return
 		}
@@ -199,7 +215,7 @@ func (w *Worker) carryOut(ctx context.Context, key runKey, schedule *warrenv1.Sc
 			return
 		}
 		w.record(ctx, key, func(run *warrenv1.ScheduleRun) {
-			run.Message = texts.Shorten("trying again: "+err.Error(), maxMessage)
+			run.Message, run.DataId = texts.Shorten("trying again: "+err.Error(), maxMessage), data
 		})
 		if !times.Wait(ctx, wait) {
 			return

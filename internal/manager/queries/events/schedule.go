@@ -32,16 +32,19 @@ func (w *recorder) schedule(before, s *warrenv1.Schedule, removed bool) {
 			add("updated", "updated")
 		}
 	}
-	earlier := map[uint64]warrenv1.ScheduleRunState{}
+	earlier := map[uint64]*warrenv1.ScheduleRun{}
 	for _, run := range before.GetRuns() {
-		earlier[run.GetNumber()] = run.GetState()
+		earlier[run.GetNumber()] = run
 	}
 	for _, run := range s.GetRuns() {
 		was, known := earlier[run.GetNumber()]
-		if known && was == run.GetState() {
+		w.by = ""
+		if known && was.GetState() == run.GetState() {
+			if specs.BackupOf(s.GetSpec()) != nil && was.GetMessage() == "" && run.GetMessage() != "" {
+				add("delayed", "delays run %d%s", run.GetNumber(), because(run.GetMessage()))
+			}
 			continue
 		}
-		w.by = ""
 		if !known {
 			w.by = run.GetBy()
 		}
