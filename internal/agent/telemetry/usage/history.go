@@ -25,6 +25,7 @@ func (m *Meter) Record(ctx context.Context) {
 	what := &warrenv1.UsagePurpose{ByService: true}
 	before, _ := m.sample(what)
 	for {
+		m.keepCounts(before)
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():

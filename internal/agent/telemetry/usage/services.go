@@ -25,6 +25,39 @@ func (m *Meter) requests(service string) map[string]Requests {
 	return found
 }
 
+// counted contains the counters of web requests at one time.
+type counted struct {
+	at       time.Time
+	requests map[string]Requests
+}
+
+// minRequestsPeriod is the minimum period for the first rates of web requests.
+const minRequestsPeriod = 5 * time.Second
+
+// keepCounts remembers the counters of web requests in a sample of the history. The sample can be nil.
+func (m *Meter) keepCounts(s *sample) {
+	if s == nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.counted = append(m.counted[max(0, len(m.counted)-1):], counted{s.at, s.requests})
+}
+
+// reachBack replaces the counters of web requests in the first sample of a watch by those at the end
+// of the history. Few services receive a request within firstInterval, so the first rates would
+// otherwise be 0, and charts would show this for the whole time since the end of the history.
+func (m *Meter) reachBack(first *sample) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, c := range slices.Backward(m.counted) {
+		if first.at.Sub(c.at) >= minRequestsPeriod {
+			first.requests, first.requestsAt = c.requests, c.at
+			return
+		}
+	}
+}
+
 // byService adds up the usage of tasks for each service, and adds the rates of its web requests.
 func byService(tasks []*warrenv1.TaskUsage, before, now map[string]Requests, elapsed time.Duration) (all []*warrenv1.ServiceUsage) {
 	sums := map[string]*warrenv1.ServiceUsage{}

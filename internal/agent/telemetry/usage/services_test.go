@@ -47,3 +47,24 @@ func TestServiceUsageAndItsHistory(t *testing.T) {
 		}
 	})
 }
+
+func TestFirstRequestRatesCoverUnfinishedMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		m := meter(began)
+		m.sources.Requests = func() map[string]Requests {
+			seconds := uint64(time.Since(began).Seconds())
+			return map[string]Requests{"web-id": {All: seconds, Errors: seconds}}
+		}
+		go m.Record(t.Context())
+		for _, wait := range []time.Duration{36 * time.Second, 24 * time.Second} {
+			time.Sleep(wait)
+			m.Watch(t.Context(), &warrenv1.UsagePurpose{ByService: true, ServiceId: "web-id"}, func(u *warrenv1.NodeUsage) error {
+				if got := u.GetServices()[0]; got.GetErrorsPerSecond() < 0.9 || got.GetErrorsPerSecond() > 1.1 {
+					t.Errorf("after %v: got %v, want one error a second", time.Since(began), got)
+				}
+				return errors.New("enough")
+			})
+		}
+	})
+}

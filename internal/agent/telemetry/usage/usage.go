@@ -46,6 +46,7 @@ type Meter struct {
 
 	mu      sync.Mutex
 	history []minute
+	counted []counted // when the last two samples of the history were taken
 }
 
 // New returns a meter. If s.Program or s.Machine is nil, the meter reads these counters from the
@@ -68,6 +69,7 @@ func (m *Meter) Watch(ctx context.Context, what *warrenv1.UsagePurpose, emit fun
 	if err != nil {
 		return err
 	}
+	m.reachBack(before)
 	var history []*warrenv1.NodeUsage
 	if what.GetMachinesOnly() || what.GetByService() && what.GetServiceId() != "" {
 		history = m.lastHour(what.GetServiceId())
@@ -103,6 +105,8 @@ type sample struct {
 	tasks           map[string]taskSample // by container
 	// requests is keyed by the id of the service. It is nil unless the sums of services are wanted.
 	requests map[string]Requests
+	// requestsAt is when the counters in `requests` were read.
+	requestsAt time.Time
 }
 
 type taskSample struct {
@@ -122,7 +126,7 @@ func (m *Meter) sample(what *warrenv1.UsagePurpose) (*sample, error) {
 		return l, nil
 	}
 	if what.GetByService() {
-		l.requests = m.requests(what.GetServiceId())
+		l.requests, l.requestsAt = m.requests(what.GetServiceId()), l.at
 	}
 	for _, t := range m.sources.Tasks() {
 		if t.Status.GetPid() == 0 || what.GetServiceId() != "" && t.ServiceID != what.GetServiceId() {
@@ -174,7 +178,7 @@ func usageBetween(before, now *sample) *warrenv1.NodeUsage {
 		u.Tasks = append(u.Tasks, used)
 	}
 	if now.requests != nil {
-		u.Services, u.Tasks = byService(u.Tasks, before.requests, now.requests, elapsed), nil
+		u.Services, u.Tasks = byService(u.Tasks, before.requests, now.requests, now.at.Sub(before.requestsAt)), nil
 	}
 	slices.SortFunc(u.Tasks, func(a, b *warrenv1.TaskUsage) int {
 		return cmp.Or(cmp.Compare(a.GetName(), b.GetName()), cmp.Compare(a.GetTaskId(), b.GetTaskId()))

@@ -1,13 +1,14 @@
 import { render } from "preact";
 import { Link, Route, Switch, useLocation } from "wouter-preact";
 import { Confirmation } from "./act.tsx";
-import { problems, toneOf } from "./condition.tsx";
+import { alerts } from "./api.ts";
+import { isProblem, problems, toneOf } from "./condition.tsx";
 import { Events } from "./events.tsx";
 import { SecretKind } from "./gen/warren/v1/secret_pb.ts";
-import { clusterName, connected, follow, problem, refused, user } from "./state.ts";
+import { allStacks, clusterName, connected, follow, problem, refused, user } from "./state.ts";
 import "./style.css";
-import { Page } from "./ui.tsx";
-import { Alerts } from "./views/alerts.tsx";
+import { Loaded, Page } from "./ui.tsx";
+import { Alerts, useAlertInputs } from "./views/alerts.tsx";
 import { Images } from "./views/images.tsx";
 import { Networks, Routes, Schedules, Secrets } from "./views/lists.tsx";
 import { Managers } from "./views/managers.tsx";
@@ -27,12 +28,33 @@ const menu = [
 	["Routes", "Networks", "Volumes", "Images", "Secrets"],
 ];
 
+// Counted shows a number of problems, in the colour of the worst one.
+function Counted({ of }: { of: Parameters<typeof toneOf>[0][] }) {
+	if (of.length === 0) return null;
+	const tone = of.some((c) => toneOf(c) === "bad") ? "bad" : "warn";
+	return <span class={`count ${tone}`} data-count={of.length} title="With a problem" />;
+}
+
+// openAlerts returns no alerts if the user may not list them.
+const openAlerts = (signal: AbortSignal) =>
+	alerts.listAlerts({}, { signal }).then(
+		(list) => list.alerts,
+		() => [],
+	);
+
+function AlertCount() {
+	return (
+		<Loaded load={openAlerts} inputs={useAlertInputs()} quiet>
+			{(open) => <Counted of={open} />}
+		</Loaded>
+	);
+}
+
 // Count shows how many objects in a view have a problem.
 function Count({ view }: { view: string }) {
-	const found = problems.value.filter((p) => `${p.kind}s` === view.toLowerCase());
-	if (found.length === 0) return null;
-	const tone = found.some((p) => toneOf(p.condition) === "bad") ? "bad" : "warn";
-	return <span class={`count ${tone}`} data-count={found.length} title="With a problem" />;
+	if (view === "Alerts") return <AlertCount />;
+	const found = view === "Stacks" ? allStacks.value : problems.value.filter((p) => `${p.kind}s` === view.toLowerCase());
+	return <Counted of={found.map((p) => p.condition).filter(isProblem)} />;
 }
 
 async function signOut() {

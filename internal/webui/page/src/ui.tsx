@@ -139,13 +139,17 @@ export function Copy({ text }: { text: string }) {
 	);
 }
 
+// words puts each word of a command into an element of its own.
+const words = (command: string) =>
+	command.split(/( )/).map((word, i) => (i % 2 ? word : <span key={`${i}${word}`}>{word}</span>));
+
 // Remedy shows what a user can do. Each command in it can be copied.
 export const Remedy = ({ text }: { text: string }) => (
 	<p class="remedy">
 		{text.split("`").map((part, i) =>
 			i % 2 ? (
 				<span key={`${i}${part}`}>
-					<code>{part}</code>
+					<code>{words(part)}</code>
 					{part.startsWith("warrenctl ") && <Copy text={part} />}
 				</span>
 			) : (
