@@ -34,6 +34,9 @@ func isPlanned(parsed *kong.Context) bool {
 
 // showPlan prints the events that a command would cause, and its warnings.
 func (s *Session) showPlan(events []*warrenv1.Event, warnings []string) {
+	if len(events) > 0 && !slices.ContainsFunc(s.planned, func(n int) bool { return n > 0 }) {
+		s.Err.Printf("This would happen:")
+	}
 	s.warn(warnings)
 	for _, e := range events {
 		_ = s.print(output.OneLine(cmp.Or(e.GetMessage(), view.Object(e.GetObject())+" "+e.GetObjectName()+" "+e.GetAction())))
@@ -48,6 +51,6 @@ func (s *Session) endPlan() {
 	case slices.Max(s.planned) == 0:
 		s.Err.Printf("Nothing would change.")
 	default:
-		s.Err.Printf("This would happen. Nothing has changed.")
+		s.Err.Printf("Nothing has changed.")
 	}
 }

@@ -249,24 +249,52 @@ func (h *Handler) remove(s state.Snapshot, t *state.Transaction, call requests.C
 	if err != nil {
 		return nil, err
 	}
-	if now := node.GetStatus().GetState(); now != warrenv1.NodeState_NODE_STATE_DOWN && !req.GetForce() {
-		return nil, refusal.Errorf(refusal.NotPossibleNow, "%s is %s, not down: stop its warren-agent if it still "+
-			"runs, and wait until the node is down, or use --force", requests.NodeName(node), texts.Enum(now))
-	}
 	lost := onlyCopies(s, node.GetMeta().GetId())
 	warnings := slices.Concat(lostData(condition.New(s, call.Now), node, lost), h.lostImages(s, node), remainingManager(s, node))
-	if len(lost) > 0 && !req.GetForce() {
-		return nil, refusal.Errorf(refusal.NotPossibleNow, "%s has the only copy of %s: start this node again and move the data with `warrenctl volume move`, "+
-			"or use --force to remove the node with this data\n%s", requests.NodeName(node), volumeNames(lost), strings.Join(warnings, "\n"))
+	if problem := needsForce(s, node, lost); problem != "" && !req.GetForce() {
+		if len(warnings) > 0 {
+			problem += "\nWith --force:\n  " + strings.Join(warnings, "\n  ")
+		}
+		return nil, refusal.Errorf(refusal.NotPossibleNow, "%s", problem)
 	}
 	t.Delete(node)
 	authority.Remove(t, s, node.GetMeta().GetId(), call.Now)
 	return &warrenv1.DeleteNodeResponse{Node: node, Warnings: warnings}, nil
 }
 
+// needsForce returns why a node is removed only with --force, and what to do instead. It returns "" if
+// the removal is safe. `lost` are the volumes of which the node has the only copy.
+func needsForce(s state.Snapshot, node *warrenv1.Node, lost []string) string {
+	if now := node.GetStatus().GetState(); now != warrenv1.NodeState_NODE_STATE_DOWN {
+		move := ""
+		if len(lost) > 0 {
+			move = "move its data with `warrenctl node drain --move-volumes " + s.Hostname(node.GetMeta().GetId()) + "`, "
+		}
+		return fmt.Sprintf("%s is %s, not down: %sstop its warren-agent if it still runs, and wait until the node is down, or use --force",
+			requests.NodeName(node), texts.Enum(now), move)
+	}
+	if len(lost) == 0 {
+		return ""
+	}
+	restore := ""
+	for c := range s.VolumeCopiesByNode(node.GetMeta().GetId()) {
+		if b := slot.LatestBackup(s, c.GetVolumeName(), c); b != nil && slot.Readable(s, b) && slices.Contains(lost, c.GetVolumeName()) {
+			restore = "if the machine is lost, restore before you remove the node: `warrenctl volume restore " + c.GetVolumeName() +
+				" --latest --replace`; otherwise "
+			break
+		}
+	}
+	return fmt.Sprintf("%s has the only copy of %s: %sstart this node again and move the data with `warrenctl volume move`, "+
+		"or use --force to remove the node with this data", requests.NodeName(node), volumeNames(lost), restore)
+}
+
 // lostData describes the volumes that are lost with a node: who uses them, and their latest backups.
 func lostData(j condition.Judge, node *warrenv1.Node, volumes []string) (lines []string) {
 	for c := range j.VolumeCopiesByNode(node.GetMeta().GetId()) {
+		if c.GetSuperseded() && !c.GetDeleting() {
+			lines = append(lines, "the old copy of volume "+c.GetVolumeName()+", which a restore has replaced, is lost with the node")
+			continue
+		}
 		if !slices.Contains(volumes[:min(len(volumes), maxVolumeNames)], c.GetVolumeName()) {
 			continue
 		}
@@ -279,6 +307,8 @@ func lostData(j condition.Judge, node *warrenv1.Node, volumes []string) (lines [
 			line += "; no schedule has a backup of it"
 		case !slot.Readable(j.Snapshot, b):
 			line += "; its backups are only on the disk of manager " + b.GetManager() + ", which is away"
+		case b.GetManager() != "" && strings.EqualFold(b.GetManager(), node.GetFacts().GetHostname()):
+			line += "; its last backup is only on the disk of this machine: copy " + b.GetFile() + " to another machine"
 		default:
 			line += fmt.Sprintf("; its last backup is from %s: `warrenctl volume restore %s --latest --replace --stop` restores it",
 				j.Time(b.GetAt()), c.GetVolumeName())

@@ -59,8 +59,9 @@ func someOf(names []string) string {
 
 // remainingManager returns a warning if the machine of a node also runs a manager.
 func remainingManager(s state.Snapshot, node *warrenv1.Node) []string {
-	for m := range s.Members() {
-		if node.GetManager() && strings.EqualFold(m.GetHostname(), node.GetFacts().GetHostname()) {
+	members := slices.Collect(s.Members())
+	for _, m := range members {
+		if len(members) > 1 && node.GetManager() && strings.EqualFold(m.GetHostname(), node.GetFacts().GetHostname()) {
 			return []string{fmt.Sprintf("manager %s on the same machine stays a member, and counts for the quorum: "+
 				"if the machine is gone for good, also run `warrenctl manager rm %s`", m.GetHostname(), texts.ShellWord(m.GetHostname()))}
 		}

@@ -18,7 +18,8 @@ func TestRemovalNamesImagesAndManager(t *testing.T) {
 		return &warrenv1.Image{Meta: &warrenv1.Meta{Id: "docker.io/shop/" + name + ":1"}, Digest: "sha256:" + name}
 	}
 	s := statetest.New(t, statetest.Node("n1", func(n *warrenv1.Node) { n.Manager = true }), statetest.Node("n2"),
-		&statev1.Member{Meta: &warrenv1.Meta{Id: "m"}, Hostname: "n1"}, image("lonely"), image("other")).Snapshot()
+		&statev1.Member{Meta: &warrenv1.Meta{Id: "m"}, Hostname: "n1"}, &statev1.Member{Meta: &warrenv1.Meta{Id: "m2"}, Hostname: "n2"},
+		image("lonely"), image("other")).Snapshot()
 	h := &Handler{Held: func() iter.Seq2[string, *warrenv1.HeldImage] {
 		return maps.All(map[string]*warrenv1.HeldImage{"n1": {Digest: "sha256:lonely"}, "n2": {Digest: "sha256:other"}})
 	}}
