@@ -66,9 +66,9 @@ func (c *VolumeBackup) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	var stopped []string
+	var stopped volumeUsers
 	if c.Stop {
-		stopped = s.workingUsers(ctx, c.Volume)
+		stopped = s.usersOf(ctx, c.Volume)
 	}
 	first, last, err := c.receive(ctx, s, w)
 	if err == nil {
@@ -88,7 +88,7 @@ func (c *VolumeBackup) Run(ctx context.Context, s *Session) error {
 	} else if err := s.print(line); err != nil {
 		return err
 	}
-	return s.awaitServices(ctx, LookOn{Quiet: !s.Err.Terminal}, stopped)
+	return s.awaitUsers(ctx, LookOn{Quiet: !s.Err.Terminal}, stopped, "the volume is saved")
 }
 
 // receive writes the archive that the manager sends. It returns the first and the last message.
@@ -150,9 +150,35 @@ func (c *VolumeRestore) Run(ctx context.Context, s *Session) error {
 		return failure.Usagef("name either a file or --latest")
 	case c.Latest && c.PassphraseFile != "":
 		return failure.Usagef("--latest needs no --passphrase-file: the managers have the passphrase of the schedule")
-	case c.Latest:
-		return c.restoreLatest(ctx, s)
 	}
+	var stopped volumeUsers
+	if c.Stop {
+		stopped = s.usersOf(ctx, c.Volume)
+	}
+	look := LookOn{Detach: c.Detach, Quiet: !s.Err.Terminal, Monitor: time.Second}
+	var waiting []string // the services of a volume that was restored from a schedule's backup
+	var err error
+	if c.Latest {
+		waiting, err = c.restoreLatest(ctx, s)
+	} else {
+		err = c.restoreFile(ctx, s)
+	}
+	switch {
+	case err != nil:
+		// The tasks may have been stopped. They start again with the files that they had.
+		if ctx.Err() == nil {
+			_ = s.awaitServices(ctx, LookOn{Detach: c.Detach, Quiet: true}, stopped.working) // err is the cause
+		}
+		return err
+	case c.Latest:
+		look.Quiet = false
+		return s.awaitServices(ctx, look, waiting)
+	}
+	return s.awaitUsers(ctx, look, stopped, "the volume is restored")
+}
+
+// restoreFile sends an archive to the managers, and prints the result.
+func (c *VolumeRestore) restoreFile(ctx context.Context, s *Session) error {
 	in, size, err := openBackup(s, c.File)
 	if err != nil {
 		return err
@@ -161,10 +187,6 @@ func (c *VolumeRestore) Run(ctx context.Context, s *Session) error {
 	r, err := backupfile.Open(in, func() (string, error) { return c.ask(ctx, s) })
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.File, err)
-	}
-	var stopped []string
-	if c.Stop {
-		stopped = s.workingUsers(ctx, c.Volume)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -183,10 +205,7 @@ func (c *VolumeRestore) Run(ctx context.Context, s *Session) error {
 	if err != nil {
 		return err
 	}
-	if err := c.report(s, res); err != nil {
-		return err
-	}
-	return s.awaitServices(ctx, LookOn{Detach: c.Detach, Quiet: !s.Err.Terminal, Monitor: time.Second}, stopped)
+	return c.report(s, res)
 }
 
 func (c *VolumeRestore) start() *warrenv1.RestoreVolumeStart {
@@ -246,6 +265,7 @@ func (c *VolumeMove) Run(ctx context.Context, s *Session) error {
 // moveVolume moves a volume, shows the progress, and prints the result. The parameter `host` is the
 // name of the new node.
 func (s *Session) moveVolume(ctx context.Context, req *warrenv1.MoveVolumeRequest, host string) error {
+	users := s.usersOf(ctx, req.GetName())
 	stream, err := s.Volumes.MoveVolume(ctx, req)
 	if err != nil {
 		return err
@@ -281,13 +301,16 @@ func (s *Session) moveVolume(ctx context.Context, req *warrenv1.MoveVolumeReques
 	switch {
 	case last.GetPhase() != warrenv1.MovePhase_MOVE_PHASE_DONE:
 		return errors.New("the manager ended the move before it was complete: `warrenctl volume inspect` shows where the volume is")
+	case last.GetDowntime() == nil && len(users.working) == 0:
+		result = "its tasks do not work yet: `warrenctl task ls` shows them"
 	case last.GetDowntime() == nil:
 		service, _, _ := strings.Cut(append(last.GetTasks(), "SERVICE")[0], ".") // older managers name no tasks
 		return fmt.Errorf("volume %s is on %s now, but its tasks do not work yet: see `warrenctl why %s`", req.GetName(), host, service)
 	case last.GetStoppedAt() != nil:
 		result = "its tasks were stopped for " + last.GetDowntime().AsDuration().Round(100*time.Millisecond).String()
-	case len(last.GetTasks()) > 0:
-		result = "its tasks run now"
+	case len(last.GetTasks()) > 0: // they have waited for the move, which has solved their problem
+		result, users.warnings = "its tasks run now", nil
 	}
+	defer s.warn(users.warnings)
 	return s.print(fmt.Sprintf("Moved volume %s to %s; %s.", req.GetName(), host, result))
 }

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/cuemby/warren/internal/ctl/output/progress"
 	"github.com/cuemby/warren/internal/ctl/output/view"
@@ -15,12 +13,12 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// restoreLatest lets the managers restore the newest scheduled backup, and then follows the start of
-// the services that use the volume.
-func (c *VolumeRestore) restoreLatest(ctx context.Context, s *Session) error {
+// restoreLatest lets the managers restore the newest scheduled backup, and prints the result. It
+// returns the services that use the volume.
+func (c *VolumeRestore) restoreLatest(ctx context.Context, s *Session) ([]string, error) {
 	stream, err := s.Volumes.RestoreLatestBackup(ctx, &warrenv1.RestoreLatestBackupRequest{Start: c.start()})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer stream.Close()
 	meter := newMeter(s.Err, "restored")
@@ -29,7 +27,7 @@ func (c *VolumeRestore) restoreLatest(ctx context.Context, s *Session) error {
 	var pace progress.Pace
 	for msg, err := range rpc.Messages(stream) {
 		if err != nil {
-			return err
+			return nil, err
 		}
 		b := msg.GetBackup()
 		if last == nil {
@@ -44,26 +42,49 @@ func (c *VolumeRestore) restoreLatest(ctx context.Context, s *Session) error {
 	}
 	meter.end()
 	if last.GetResult() == nil {
-		return errors.New("the manager ended the restore before it was complete: `warrenctl volume inspect` shows where the volume is")
+		return nil, errors.New("the manager ended the restore before it was complete: `warrenctl volume inspect` shows where the volume is")
 	}
 	if err := c.report(s, last.GetResult()); err != nil {
-		return err
+		return nil, err
 	}
 	if len(last.GetResumed()) > 0 {
 		s.Err.Printf("Resumed the schedule %s.", strings.Join(last.GetResumed(), ", "))
 	}
-	return s.awaitServices(ctx, LookOn{Detach: c.Detach, Monitor: time.Second}, last.GetResult().GetServices())
+	return last.GetResult().GetServices(), nil
 }
 
-// workingUsers returns the services that use a volume and work now. It ignores errors, because the command
-// that needs the volume reports them.
-func (s *Session) workingUsers(ctx context.Context, volume string) []string {
+// volumeUsers describes the services that use a volume, before a command stops their tasks.
+type volumeUsers struct {
+	working  []string // the names of those that must work again afterwards
+	warnings []string // about those that have a problem already
+}
+
+// usersOf returns the services that use a volume. It ignores errors, because the command that needs the
+// volume reports them.
+func (s *Session) usersOf(ctx context.Context, volume string) (users volumeUsers) {
 	res, _ := s.Volumes.GetVolume(ctx, &warrenv1.GetVolumeRequest{Name: volume})
-	return slices.DeleteFunc(res.GetEntry().GetServices(), func(name string) bool {
+	for _, name := range res.GetEntry().GetServices() {
 		res, _ := s.Services.GetService(ctx, &warrenv1.GetServiceRequest{Ref: name})
-		return res.GetEntry().GetCondition().GetState() != warrenv1.ConditionState_CONDITION_STATE_WORKING ||
-			specs.IsJob(res.GetEntry().GetService().GetSpec())
-	})
+		switch state := res.GetEntry().GetCondition().GetState(); {
+		case specs.IsJob(res.GetEntry().GetService().GetSpec()):
+		case state == warrenv1.ConditionState_CONDITION_STATE_WORKING:
+			users.working = append(users.working, name)
+		case specs.IsProblem(state):
+			users.warnings = append(users.warnings,
+				fmt.Sprintf("service %s had a problem before this command: `warrenctl why %[1]s` shows whether it works now", name))
+		}
+	}
+	return users
+}
+
+// awaitUsers waits until the services that worked before a command work again. The error says that the
+// command itself has succeeded: `done` is its result.
+func (s *Session) awaitUsers(ctx context.Context, look LookOn, users volumeUsers, done string) error {
+	s.warn(users.warnings)
+	if err := s.awaitServices(ctx, look, users.working); err != nil {
+		return fmt.Errorf("%s, but its services do not work again: %w", done, err)
+	}
+	return nil
 }
 
 // awaitServices waits until services work again whose tasks a command has stopped.

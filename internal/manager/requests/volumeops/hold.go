@@ -3,6 +3,7 @@ package volumeops
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/lifecycle"
+	"github.com/cuemby/warren/internal/model/reason"
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -99,10 +101,31 @@ func (v *volumeHold) release(ctx context.Context) {
 	})
 }
 
+// checkStoppable returns an error if the tasks that use a copy would stay down after the command has
+// stopped them, because of a fault of their node. slot.RestartFault is the same rule for updates.
+func (v *volumeHold) checkStoppable(s state.Snapshot, c *warrenv1.VolumeCopy) error {
+	node, users := s.Node(c.GetNodeId()), copyUsers(s, c)
+	// After a move, the tasks start on another node, so it is a remedy for a full disk.
+	needsDisk := v.hold.GetOperation() != warrenv1.VolumeOperation_VOLUME_OPERATION_MOVE && slices.ContainsFunc(users, slot.Serving)
+	for _, f := range node.GetStatus().GetFaults() {
+		fs := specs.FileSystemOf(node, f)
+		if f.GetKind() == specs.RuntimeFault && len(users) > 0 || needsDisk && specs.RefusesWrites(f, fs) {
+			return refusal.Errorf(refusal.Away, "nothing was stopped, because %s could not restart %s: %s; `warrenctl why node %s` shows the remedy",
+				requests.NodeName(node), userNames(s, users), reason.Fault(f, fs), s.Hostname(c.GetNodeId()))
+		}
+	}
+	return nil
+}
+
 // stopTasks stops the tasks that use held copies, and waits until they have ended. Their slots get
 // new tasks immediately, but these start only when the hold ends. stopTasks returns the names of
 // the slots.
 func (v *volumeHold) stopTasks(ctx context.Context, copies []*warrenv1.VolumeCopy) ([]string, error) {
+	for _, c := range copies {
+		if err := v.checkStoppable(v.write.Store.Snapshot(), c); err != nil {
+			return nil, err
+		}
+	}
 	var slots []string
 	stopped := map[string]bool{}
 	for {

@@ -29,17 +29,18 @@ func (h *Handler) RestoreLatestBackup(ctx context.Context, req *warrenv1.Restore
 	if err := r.chooseBackup(h.Store.Snapshot()); err != nil {
 		return err
 	}
+	older := "; `warrenctl schedule history " + r.backup.GetSchedule() + "` lists the older backups: name such a file instead of --latest"
 	// Open the backup first, so that no task is stopped for a backup that cannot be read.
 	content, err := h.Backups.Open(ctx, r.backup.GetSchedule(), r.backup.GetRun())
 	if err != nil {
-		return refusal.NotPossible("cannot read the backup %s: %v", r.backup.GetFile(), err)
+		return refusal.NotPossible("cannot read the backup %s: %v%s", r.backup.GetFile(), err, older)
 	}
 	defer content.Close()
 	sent, shown := int64(0), time.Time{}
 	result, err := r.run(ctx, func(yield func([]byte, error) bool) {
 		for data, err := range parts(content) {
 			if err != nil {
-				err = refusal.NotPossible("cannot read the backup %s, so the volume is unchanged: %v", r.backup.GetFile(), err)
+				err = refusal.NotPossible("cannot read the backup %s, so the volume is unchanged: %v%s", r.backup.GetFile(), err, older)
 			} else if time.Since(shown) >= progressPause {
 				shown, err = time.Now(), stream.Send(&warrenv1.RestoreLatestBackupResponse{Backup: r.backup, SentBytes: sent})
 			}

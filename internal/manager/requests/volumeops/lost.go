@@ -79,8 +79,12 @@ func (r *volumeRestore) needsConsent(s state.Snapshot, c *warrenv1.VolumeCopy) e
 		from := r.backup.GetAt().AsTime()
 		period = "the changes of " + texts.Age(until.Sub(from)) + " after the backup from " + from.UTC().Format(layout)
 	}
-	return refusal.NotPossible("volume %s %s %s%s. A restore loses %s: to accept this, add --replace",
-		c.GetVolumeName(), where, requests.NodeName(node), state, period)
+	stop := ""
+	if users := copyUsers(s, c); len(users) > 0 && !isLost(s, c) && !r.start.GetStop() {
+		stop = ", and --stop to stop " + userNames(s, users) + " meanwhile"
+	}
+	return refusal.NotPossible("volume %s %s %s%s. A restore loses %s: to accept this, add --replace%s",
+		c.GetVolumeName(), where, requests.NodeName(node), state, period, stop)
 }
 
 // supersede adds the writes after which no task uses the lost copy. The liveness loop marks the

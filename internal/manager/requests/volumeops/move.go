@@ -18,6 +18,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/lifecycle"
+	"github.com/cuemby/warren/internal/model/reason"
 	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
@@ -59,6 +60,7 @@ func (h *Handler) MoveVolume(ctx context.Context, req *warrenv1.MoveVolumeReques
 	if err := m.hold.take(ctx, m.copies); err != nil {
 		return err
 	}
+	broken := brokenSlots(h.Store.Snapshot(), m.copies)
 	slots, err := m.hold.stopTasks(ctx, m.copies)
 	if err != nil {
 		return err
@@ -79,7 +81,8 @@ func (h *Handler) MoveVolume(ctx context.Context, req *warrenv1.MoveVolumeReques
 	if len(slots) > 0 {
 		res.StoppedAt = timestamppb.New(stoppedAt)
 	}
-	if m.awaitTasks(ctx, res.GetTasks()) {
+	awaited := slices.DeleteFunc(slices.Clone(res.GetTasks()), func(name string) bool { return broken[name] })
+	if m.awaitTasks(ctx, awaited) {
 		res.Downtime = durationpb.New(0)
 		if len(slots) > 0 {
 			res.Downtime = durationpb.New(time.Since(stoppedAt))
@@ -131,6 +134,9 @@ func (m *volumeMove) prepare(ctx context.Context, req *warrenv1.MoveVolumeReques
 		if m.to == c.GetNodeId() {
 			return refusal.NotPossible("volume %s is on %s already", req.GetName(), requests.NodeName(node))
 		}
+		if err := cmp.Or(checkReachable(s, c.GetNodeId()), m.hold.checkStoppable(s, c), checkWritable(node)); err != nil {
+			return err
+		}
 		m.copies = movedTogether(s, c)
 		if err := canRunOn(s, m.copies, node); err != nil {
 			return err
@@ -171,6 +177,16 @@ func (m *volumeMove) prepare(ctx context.Context, req *warrenv1.MoveVolumeReques
 		}}); err != nil {
 			m.close()
 			return err
+		}
+	}
+	return nil
+}
+
+// checkWritable returns an error if a node has reported a file system that is full or read-only.
+func checkWritable(node *warrenv1.Node) error {
+	for _, f := range node.GetStatus().GetFaults() {
+		if fs := specs.FileSystemOf(node, f); specs.RefusesWrites(f, fs) {
+			return refusal.NotPossible("%s cannot receive the data: %s; choose another node", requests.NodeName(node), reason.Fault(f, fs))
 		}
 	}
 	return nil
@@ -337,6 +353,20 @@ func (m *volumeMove) waitingSlots() (names []string) {
 		}
 	}
 	return names
+}
+
+// brokenSlots returns the names of the slots whose tasks use the copies, and crash or run without
+// serving. A move does not repair them, so it does not wait for them.
+func brokenSlots(s state.Snapshot, copies []*warrenv1.VolumeCopy) map[string]bool {
+	broken := map[string]bool{}
+	for _, t := range copyUsers(s, copies...) {
+		status := t.GetStatus()
+		started := slot.Running(t) && status.GetHealth().GetState() != warrenv1.HealthState_HEALTH_STATE_STARTING
+		if lifecycle.Wanted(t) && !slot.Serving(t) && (started || status.GetExit() != nil) {
+			broken[requests.TaskName(s, t)] = true
+		}
+	}
+	return broken
 }
 
 // awaitTasks waits until all slots have a task on the new node that serves or has completed. It returns

@@ -255,6 +255,10 @@ func (r *volumeRestore) warnings(s state.Snapshot) (warnings []string) {
 		return nil
 	}
 	host := s.Hostname(r.lost.GetNodeId())
+	if named, _ := requests.FindNode(s, r.start.GetNode()); r.start.GetNode() != "" && named.GetMeta().GetId() == r.lost.GetNodeId() {
+		warnings = append(warnings, fmt.Sprintf("node %s of --node is down, so node %s has received the files: `warrenctl volume move` moves them",
+			host, s.Hostname(r.copy.GetNodeId())))
+	}
 	for _, c := range r.otherLostCopies(s) {
 		remedy := "restore it too, from a file"
 		if slot.LatestBackup(s, c.GetVolumeName(), c) != nil {
