@@ -132,7 +132,7 @@ func (h *Handler) inspectContainer(r *http.Request) (any, error) {
 		ID: containerID(t.GetMeta().GetId()), Created: t.GetMeta().GetCreatedAt().AsTime().Format(time.RFC3339Nano), Name: "/" + containerName(t), Args: []string{},
 		Image: t.GetStatus().GetImageDigest(), RestartCount: int(max(t.GetStatus().GetAttempt(), 1)) - 1, Driver: "overlayfs", Platform: "linux", ExecIDs: []string{},
 		State: &container.State{
-			Status: state, Running: state == container.StateRunning, Pid: int(t.GetStatus().GetPid()), ExitCode: int(t.GetStatus().GetExit().GetCode()),
+			Status: state, Running: state == container.StateRunning, Pid: int(t.GetStatus().GetPid()), ExitCode: exitCode(t.GetStatus()),
 			OOMKilled: t.GetStatus().GetExit().GetOomKilled(), Error: t.GetStatus().GetError(),
 			StartedAt: t.GetStatus().GetStartedAt().AsTime().Format(time.RFC3339Nano), FinishedAt: time.Time{}.Format(time.RFC3339Nano),
 		},

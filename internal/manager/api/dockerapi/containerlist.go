@@ -74,7 +74,7 @@ func (w *world) summary(e *warrenv1.TaskEntry) container.Summary {
 	}
 	if to.State != container.StateRunning {
 		ago := units.HumanDuration(time.Since(status.GetSince().AsTime()))
-		to.Status = fmt.Sprintf("Exited (%d) %s ago", status.GetExit().GetCode(), ago)
+		to.Status = fmt.Sprintf("Exited (%d) %s ago", exitCode(status), ago)
 		return to
 	}
 	to.Status, to.Ports = "Up "+units.HumanDuration(time.Since(status.GetStartedAt().AsTime())), containerPorts(spec, status)
@@ -178,7 +178,8 @@ func (f *containerFilter) accepts(c *container.Summary, status *warrenv1.TaskSta
 	hasImage := func(wanted string) bool { return isImage(wanted, c.Image) || isImage(wanted, "@"+c.ImageID) }
 	exitedWith := func(wanted string) bool {
 		code, _ := strconv.Atoi(wanted)
-		return c.State != container.StateRunning && status.GetExit() != nil && int(status.GetExit().GetCode()) == code
+		known := status.GetExit() != nil || status.GetState() == warrenv1.TaskState_TASK_STATE_LOST
+		return c.State != container.StateRunning && known && exitCode(status) == code
 	}
 	mounts := func(wanted string) bool {
 		return slices.ContainsFunc(c.Mounts, func(m container.MountPoint) bool {
@@ -206,4 +207,15 @@ func inRanges(ranges []network.PortRange, port uint16, protocol string) bool {
 	return slices.ContainsFunc(ranges, func(r network.PortRange) bool {
 		return string(r.Proto()) == protocol && r.Start() <= port && port <= r.End()
 	})
+}
+
+// lostExitCode is the exit code that Docker gives to a container that was running when its machine failed.
+const lostExitCode = 255
+
+// exitCode returns the exit code of a task's container.
+func exitCode(status *warrenv1.TaskStatus) int {
+	if status.GetState() == warrenv1.TaskState_TASK_STATE_LOST {
+		return lostExitCode
+	}
+	return int(status.GetExit().GetCode())
 }

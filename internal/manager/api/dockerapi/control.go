@@ -209,7 +209,7 @@ func (h *Handler) waitForContainer(w http.ResponseWriter, r *http.Request) {
 			break
 		}
 	}
-	answer.StatusCode = int64(task.GetStatus().GetExit().GetCode())
+	answer.StatusCode = int64(exitCode(task.GetStatus()))
 	_ = json.NewEncoder(w).Encode(answer) // the client has gone
 }
 

@@ -178,6 +178,9 @@ func containerEvents(e *warrenv1.Event, base events.Message) (all []events.Messa
 		}
 		add(events.ActionDie)["exitCode"] = strconv.FormatUint(uint64(ended.GetCode()), 10)
 	}
+	if e.GetAction() == "lost" && len(details.GetEnded()) == 0 {
+		add(events.ActionDie)["exitCode"] = strconv.Itoa(lostExitCode)
+	}
 	if action, known := taskActions[e.GetAction()]; known {
 		add(action)
 	}
