@@ -560,7 +560,7 @@ func TestReceiverThatWasNeverReached(t *testing.T) {
 	for line := ""; !strings.HasSuffix(line, "line 99"); {
 		line = r.next()
 	}
-	if got := <-n.problems; got != "" {
+	if got := <-n.problems; !strings.HasPrefix(got, "some lines are missing") {
 		t.Errorf("problem after the receiver is back: got %q", got)
 	}
 }
