@@ -630,6 +630,8 @@ func (s *serviceConverter) logging() {
 	for _, option := range slices.Sorted(maps.Keys(from.Options)) {
 		at, value := s.at.near("logging", "options", option), from.Options[option]
 		if field := specflags.LogOption(option); field.Path != "task.log.options" {
+			path := s.path + "." + field.Path // errors about the value then name the option
+			s.stack.fields[path], s.stack.keys[path] = at, "logging.options."+option
 			if err := field.Set(s.spec, value); err != nil {
 				s.wrong(at, "%s is %q, which is not valid: write for example max-size: 10m and max-file: \"3\"", option, value)
 			}
