@@ -303,8 +303,10 @@ func (s Judge) failingSince(in *slot.Slot) (since time.Time) {
 // taskFailingSince returns since when a task has not worked, and whether it had worked before.
 func (s Judge) taskFailingSince(t *warrenv1.Task) (since time.Time, worked bool) {
 	status, node := t.GetStatus(), s.Node(t.GetNodeId())
+	unconnected := node.GetStatus().GetState() == warrenv1.NodeState_NODE_STATE_UNKNOWN ||
+		node.GetStatus().GetState() == warrenv1.NodeState_NODE_STATE_DISCONNECTED
 	switch state := status.GetState(); {
-	case (isDown(node) || node.GetStatus().GetShuttingDown()) && !lifecycle.Ended(state):
+	case (isDown(node) || node.GetStatus().GetShuttingDown()) && !lifecycle.Ended(state), unconnected && slot.Running(t):
 		return node.GetStatus().GetSince().AsTime(), true
 	case s.cutOff(t):
 		return s.overlayFault(t).GetSince().AsTime(), true
@@ -314,6 +316,9 @@ func (s Judge) taskFailingSince(t *warrenv1.Task) (since time.Time, worked bool)
 	for _, i := range slices.Backward(status.GetIncidents()) {
 		switch i.GetKind() {
 		case warrenv1.IncidentKind_INCIDENT_KIND_HEALTHY:
+			if since.IsZero() && slot.Running(t) { // it was withdrawn without a failure, long after its start
+				return times.Later(status.GetSince().AsTime(), t.GetMeta().GetUpdatedAt().AsTime()), true
+			}
 			return cmp.Or(since, status.GetSince().AsTime()), true
 		case warrenv1.IncidentKind_INCIDENT_KIND_UNHEALTHY:
 			since = i.GetAt().AsTime()

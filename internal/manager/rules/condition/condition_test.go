@@ -63,6 +63,10 @@ func crashed(before ...time.Duration) edit {
 	}
 }
 
+func wasHealthy(t *warrenv1.Task) {
+	t.Status.Incidents = []*warrenv1.Incident{{Kind: warrenv1.IncidentKind_INCIDENT_KIND_HEALTHY, At: ago(time.Hour)}}
+}
+
 func noRestart(s *warrenv1.Service) {
 	s.Spec.Task.Restart = &warrenv1.RestartPolicy{Condition: warrenv1.RestartCondition_RESTART_CONDITION_NONE}
 }
@@ -119,6 +123,16 @@ func TestServiceCondition(t *testing.T) {
 		"only task stops": {
 			objects: []state.Object{one, web("a", 1, statetest.Desired(warrenv1.DesiredState_DESIRED_STATE_SHUTDOWN))},
 			want:    "down: web.1: is being stopped",
+		},
+		"withdrawn task on unconnected node": {
+			objects: []state.Object{one, statetest.Task("a", "web", 1, "n3", statetest.NotServing, wasHealthy), statetest.Node("n3", func(n *warrenv1.Node) {
+				n.Status.State, n.Status.Since = warrenv1.NodeState_NODE_STATE_DISCONNECTED, ago(20*time.Second)
+			})},
+			want: "down: web.1: node n3 is not connected", since: 20 * time.Second,
+		},
+		"withdrawn healthy task": {
+			objects: []state.Object{one, web("a", 1, statetest.NotServing, wasHealthy, func(t *warrenv1.Task) { t.Meta.UpdatedAt = ago(20 * time.Second) })},
+			want:    "down: ", since: 20 * time.Second,
 		},
 		"lost task is replaced": {
 			objects: []state.Object{one, web("a", 1, onDownNode, ended(lost, time.Second)), web("b", 1, starts)},
