@@ -14,8 +14,8 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// runAfterOutage returns a run whose first attempt fails. Then the volume's copy gets the given data.
-func runAfterOutage(t *testing.T, data string) (run *warrenv1.ScheduleRun, attempts []time.Time) {
+// runAfterOutage returns a run whose first attempt fails with `first`. Then the volume's copy gets the given data.
+func runAfterOutage(t *testing.T, data string, first refusal.Kind) (run *warrenv1.ScheduleRun, attempts []time.Time) {
 	t.Helper()
 	f := newFixture(t, scheduled("hourly", ofVolume(t.TempDir())))
 	c := &warrenv1.VolumeCopy{
@@ -29,7 +29,7 @@ func runAfterOutage(t *testing.T, data string) (run *warrenv1.ScheduleRun, attem
 		changed := proto.CloneOf(f.store.Snapshot().VolumeCopy("v1", "n1"))
 		changed.DataId = data
 		statetest.Put(t, f.store, changed)
-		return refusal.Errorf(refusal.Away, "node n1 is down")
+		return refusal.Errorf(first, "node n1 is gone")
 	}
 	run = f.run("hourly")
 	return run, attempts
@@ -37,16 +37,18 @@ func runAfterOutage(t *testing.T, data string) (run *warrenv1.ScheduleRun, attem
 
 func TestWaitingBackupEndsAfterRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		run, attempts := runAfterOutage(t, "restored")
-		if run.GetState() != warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_STOPPED || len(attempts) != 1 {
-			t.Errorf("after %d attempts, the run is %v", len(attempts), run)
+		for _, kind := range []refusal.Kind{refusal.Away, refusal.Missing} { // the node is down, or removed
+			run, attempts := runAfterOutage(t, "restored", kind)
+			if run.GetState() != warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_STOPPED || len(attempts) != 1 {
+				t.Errorf("after %d attempts, the run is %v", len(attempts), run)
+			}
 		}
 	})
 }
 
 func TestDelayedBackupHasDateOfItsData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		run, attempts := runAfterOutage(t, "old")
+		run, attempts := runAfterOutage(t, "old", refusal.Away)
 		if run.GetFile() == "" || len(attempts) != 2 || !run.GetStartedAt().AsTime().Equal(attempts[1]) {
 			t.Errorf("after the attempts at %v, the run is %v", attempts, run)
 		}

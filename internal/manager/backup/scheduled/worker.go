@@ -159,6 +159,19 @@ func (w *Worker) carryOut(ctx context.Context, key runKey, schedule *warrenv1.Sc
 	logger := w.o.Logger.With("schedule", schedule.GetSpec().GetName(), "run", run.GetNumber())
 	began, stops := time.Now(), 0
 	data := run.GetDataId() // of the copy that earlier attempts tried to save, also those of earlier leaders
+	// replaced stops the run if the volume has other data now, and reports this. Nobody expects that a
+	// run which was due long ago stops a database that was just restored.
+	replaced := func() bool {
+		c := schedules.SavedCopy(w.o.Store.Snapshot(), schedule.GetSpec().GetVolumeBackup())
+		if data = cmp.Or(data, c.GetDataId()); c == nil || c.GetDataId() == data {
+			return false
+		}
+		w.record(ctx, key, func(run *warrenv1.ScheduleRun) {
+			run.State, run.EndedAt = warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_STOPPED, timestamppb.Now()
+			run.Message = "volume " + c.GetVolumeName() + " was restored or replaced while the run waited"
+		})
+		return true
+	}
 	for wait := firstWait; ; wait = min(2*wait, lastWait) {
 		queued := time.Now()
 		select {
@@ -168,17 +181,10 @@ func (w *Worker) carryOut(ctx context.Context, key runKey, schedule *warrenv1.Sc
 		}
 		began = began.Add(time.Since(queued)) // retryTime does not include the wait for a slot
 		attempted := time.Now()
-		c := schedules.SavedCopy(w.o.Store.Snapshot(), schedule.GetSpec().GetVolumeBackup())
-		if data != "" && c != nil && c.GetDataId() != data {
-			// Nobody expects that a run which was due long ago stops a database that was just restored.
+		if replaced() {
 			<-w.slots
-			w.record(ctx, key, func(run *warrenv1.ScheduleRun) {
-				run.State, run.EndedAt = warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_STOPPED, timestamppb.Now()
-				run.Message = "volume " + c.GetVolumeName() + " was restored or replaced while the run waited"
-			})
 			return
 		}
-		data = cmp.Or(data, c.GetDataId())
 		saved, err := w.save(ctx, schedule, run)
 		<-w.slots
 		if ctx.Err() != nil {
@@ -196,6 +202,9 @@ func (w *Worker) carryOut(ctx context.Context, key runKey, schedule *warrenv1.Sc
 					run.StartedAt = timestamppb.New(attempted)
 				}
 			})
+			return
+		}
+		if replaced() { // the error is about the earlier copy, whose node may have been removed
 			return
 		}
 		if schedules.SavedCopy(w.o.Store.Snapshot(), schedule.GetSpec().GetVolumeBackup()).GetHold() != nil {

@@ -29,6 +29,10 @@ func (h *Handler) RestoreLatestBackup(ctx context.Context, req *warrenv1.Restore
 	if err := r.chooseBackup(h.Store.Snapshot()); err != nil {
 		return err
 	}
+	// Name the backup now, because fetching the file and deriving its key can take long.
+	if err := stream.Send(&warrenv1.RestoreLatestBackupResponse{Backup: r.backup}); err != nil {
+		return err
+	}
 	older := "; `warrenctl schedule history " + r.backup.GetSchedule() + "` lists the older backups: name such a file instead of --latest"
 	// Open the backup first, so that no task is stopped for a backup that cannot be read.
 	content, err := h.Backups.Open(ctx, r.backup.GetSchedule(), r.backup.GetRun())
