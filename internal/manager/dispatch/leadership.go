@@ -67,6 +67,8 @@ type leadership struct {
 	// asked contains the silent nodes that must send a heartbeat now. answered contains those that have
 	// sent it, although they are still silent for the nodes that watch them: see watched.go.
 	asked, answered map[string]struct{}
+	// vouched contains for each node when the session of a watcher broke that it had answered until then.
+	vouched map[string]time.Time
 	// disconnected contains the nodes whose sessions ended during this leadership, and the time of
 	// the end. Their agents may reconnect soon.
 	disconnected map[string]time.Time
@@ -87,7 +89,7 @@ func newLeadership(ctx context.Context, s state.Snapshot, d *Dispatcher) *leader
 	l := &leadership{
 		ctx: ctx, store: d.store, proposer: d.proposer, directory: d.directory, openSecret: d.openSecret, observer: d.observer, alive: d.alive, logger: d.logger,
 		nodeWriter: newNodeWriter(d.store, d.proposer, d.logger), senders: throttle.New(sendersAtOnce), requests: d.requests,
-		began: time.Now(), asked: map[string]struct{}{}, answered: map[string]struct{}{},
+		began: time.Now(), asked: map[string]struct{}{}, answered: map[string]struct{}{}, vouched: map[string]time.Time{},
 		sessions: map[string]*session{}, audience: audience{}, needed: neededBy{}, peers: encodedPeers{nodes: map[string]encodedPeer{}}, formerly: map[string][]string{}, expected: map[string]chan struct{}{}, disconnected: map[string]time.Time{}, volumes: newVolumeReports(), kept: keptOutput{}, held: heldImages{},
 		missing: map[string][]*warrenv1.MissingImage{}, copiesDue: make(chan struct{}, 1), faultsDue: make(chan struct{}, 1),
 	}
@@ -217,7 +219,12 @@ func (l *leadership) removeSession(s *session, cause error, e nodeUpdate) {
 	if l.sessions[s.node] == s {
 		delete(l.sessions, s.node)
 		l.disconnected[s.node] = time.Now()
-		e.answering = e.state == warrenv1.NodeState_NODE_STATE_UNKNOWN && !e.unreachable && l.answersOthers(s.node)
+		answers := l.answersOthers(s.node) || time.Since(l.vouched[s.node]) < togetherTime
+		e.answering = e.state == warrenv1.NodeState_NODE_STATE_UNKNOWN && !e.unreachable && answers
+		delete(l.vouched, s.node)
+		if !e.unreachable {
+			l.keepAnswers(s)
+		}
 		l.nodeWriter.queue(s.node, e)
 		l.logger.Info("node disconnected", "node", s.node, "why", e.message)
 	}

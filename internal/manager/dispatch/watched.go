@@ -30,6 +30,9 @@ const (
 	// silentShare limits how many nodes can be unreachable at the same time: one, or one in silentShare
 	// nodes. If more nodes are silent, the network has probably failed, and may soon work again.
 	silentShare = 20
+	// togetherTime is the longest time between the ends of sessions that break for the same cause. It is
+	// shorter than the silence after which a session ends.
+	togetherTime = 2 * time.Second
 )
 
 // receiveWatched stores an agent's report about the nodes that it watches.
@@ -73,6 +76,20 @@ func (l *leadership) answersOthers(node string) bool {
 		}
 	}
 	return false
+}
+
+// keepAnswers records which connected nodes have answered a watcher whose session has just broken. If a
+// manager stops, all sessions that it has forwarded break, and the last of them have no watcher left.
+// The caller holds the leadership's lock.
+func (l *leadership) keepAnswers(watcher *session) {
+	if time.Since(watcher.monitor.lastMessage()) >= togetherTime {
+		return // the watcher may have failed together with the nodes that it watched
+	}
+	for node, silent := range watcher.watched {
+		if !silent && l.sessions[node] != nil {
+			l.vouched[node] = time.Now()
+		}
+	}
 }
 
 // silentNodes returns the nodes that are silent for all nodes that watch them. The caller holds the

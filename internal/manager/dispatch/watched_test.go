@@ -217,3 +217,20 @@ func TestNodeWithoutSessionThatAnswersOthers(t *testing.T) {
 		expect(disconnected, false)
 	})
 }
+
+func TestNodesWhoseSessionsBreakTogetherStillAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		a, b := r.join("n1"), r.join("n2")
+		a.watch("n2")
+		b.watch("n1")
+		for name, agent := range map[string]*agent{"n1": a, "n2": b} {
+			synctest.Wait()
+			agent.hangUp()
+			synctest.Wait()
+			if s := r.node(name).GetStatus(); s.GetState() != unknown || !s.GetAnswering() {
+				t.Errorf("%s is %v, answering %v", name, s.GetState(), s.GetAnswering())
+			}
+		}
+	})
+}
