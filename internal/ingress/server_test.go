@@ -148,8 +148,9 @@ func TestWebSocketOverHTTP2AndHTTP3(t *testing.T) {
 			"Sec-WebSocket-Accept: a\r\nSec-WebSocket-Protocol: chat\r\n\r\n")
 		_, _ = io.CopyN(conn, conn, 5)
 	})
+	//nolint:staticcheck // http.Transport refuses the header :protocol
 	h2, h3 := &http2.Transport{TLSClientConfig: shopTLS()}, &http3.Transport{TLSClientConfig: shopTLS()}
-	defer h2.CloseIdleConnections()
+	defer h2.CloseIdleConnections() //nolint:staticcheck // see above
 	defer h3.Close()
 	for _, transport := range []http.RoundTripper{h2, h3} {
 		body, client := io.Pipe()

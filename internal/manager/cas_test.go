@@ -25,7 +25,7 @@ func TestTrustedCAAppliesToAllOutgoingConnections(t *testing.T) {
 	for _, path := range []string{"/hook", "/v2/resolved/", "/v2/outdated/", "/bucket/", "/v1/traces"} {
 		arrived, arrive := context.WithCancel(t.Context())
 		defer arrive()
-		reached[path] = arrived
+		reached[path] = arrived //nolint:fatcontext // each path has its own context
 		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { arrive(); w.WriteHeader(http.StatusForbidden) })
 	}
 	mux.HandleFunc("/v2/{$}", func(http.ResponseWriter, *http.Request) {})

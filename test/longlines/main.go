@@ -10,8 +10,8 @@ package main
 
 import (
 	"crypto/sha256"
+	"encoding/hex"
 	"flag"
-	"fmt"
 	"io/fs"
 	"log"
 	"os"
@@ -64,7 +64,7 @@ func longLines(files fs.FS) (long []line, err error) {
 			}
 			if columns := utf8.RuneCountInString(code); columns > maxColumns {
 				sum := sha256.Sum256([]byte(strings.ToLower(ignored.ReplaceAllString(text, ""))))
-				long = append(long, line{name, i + 1, columns, fmt.Sprintf("%x", sum[:4])})
+				long = append(long, line{name, i + 1, columns, hex.EncodeToString(sum[:4])})
 			}
 		}
 		return nil

@@ -1,7 +1,7 @@
 package logs
 
 import (
-	"fmt"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -50,7 +50,7 @@ func TestForwardWaitsForRestOfLongLine(t *testing.T) {
 		}()
 		var batches []string
 		err := store.Forward(t.Context(), "task", Position{}, func(lines []*warrenv1.LogLine, _ Position, _ int) error {
-			batches = append(batches, fmt.Sprint(len(lines)))
+			batches = append(batches, strconv.Itoa(len(lines)))
 			return nil
 		})
 		if err != nil {

@@ -47,7 +47,7 @@ func (c *Removal) Run(ctx context.Context, s *Session) error {
 	if lastIngress(nodesOf(group.Machines, nodes), nodes) {
 		s.Warn("no node with warren-ingress stays, so routes stop working: `warrenctl machine add --ingress` installs it on another node")
 	}
-	if err := c.drain(ctx, s, nodes, group); err != nil {
+	if err := c.drain(ctx, nodes, group); err != nil {
 		return err
 	}
 	if err := c.remove(ctx, s, group); err != nil {
@@ -147,7 +147,7 @@ func nodesOf(group []*Machine, nodes []*warrenv1.NodeEntry) (found []*warrenv1.N
 }
 
 // drain moves the tasks to other nodes.
-func (c *Removal) drain(ctx context.Context, s *Session, nodes []*warrenv1.NodeEntry, group *remote) error {
+func (c *Removal) drain(ctx context.Context, nodes []*warrenv1.NodeEntry, group *remote) error {
 	var refs, hostnames []string
 	for _, n := range nodesOf(group.Machines, nodes) {
 		refs, hostnames = append(refs, n.GetMeta().GetId()), append(hostnames, n.GetFacts().GetHostname())

@@ -62,10 +62,11 @@ func WithWhomToAsk(role warrenv1.Role, remedy string) string {
 			refused[who] = append(refused[who], quoted)
 		}
 	}
+	parts := []string{remedy}
 	for _, who := range people {
-		remedy += fmt.Sprintf("; ask %s to run %s", who, strings.Join(refused[who], " or "))
+		parts = append(parts, fmt.Sprintf("ask %s to run %s", who, strings.Join(refused[who], " or ")))
 	}
-	return remedy
+	return strings.Join(parts, "; ")
 }
 
 // rolesFor returns the roles that may run a command, or nil if the command is unknown.

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -25,7 +26,7 @@ func TestLongLinesHaveMarkedParts(t *testing.T) {
 		if found == nil || len(text) > 8096 || !utf8.ValidString(text) {
 			t.Fatalf("part %d has %d bytes: %.100q", ordinal, len(text), text)
 		}
-		if joined += found[4]; found[2] != fmt.Sprint(ordinal) || ordinal > 1 && found[1] != id || (found[3] != "") != (joined == line) {
+		if joined += found[4]; found[2] != strconv.Itoa(ordinal) || ordinal > 1 && found[1] != id || (found[3] != "") != (joined == line) {
 			t.Fatalf("part %d: %.100q", ordinal, text)
 		}
 		id = found[1]
@@ -125,7 +126,7 @@ func TestLinesAboveRateWait(t *testing.T) {
 	address := listen(t, "tcp", "127.0.0.1:0", r.texts('\n')).Addr().String()
 	const lines = 32 * 100 // the burst, and two seconds more
 	for i := range lines {
-		n.write(fmt.Sprint(i))
+		n.write(strconv.Itoa(i))
 	}
 	start := time.Now()
 	n.forward("syslog", "syslog-address=tcp://"+address, "max-lines-per-second=100")

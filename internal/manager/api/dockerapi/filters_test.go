@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -143,7 +144,7 @@ func TestFilters(t *testing.T) {
 				names = append(names, found[1])
 			}
 			if slices.Sort(names); status != http.StatusOK {
-				names = []string{fmt.Sprint(status)}
+				names = []string{strconv.Itoa(status)}
 			}
 			if got := strings.Join(names, " "); got != want {
 				t.Errorf("%s with %s: got %q, want %q", path, conditions, got, want)

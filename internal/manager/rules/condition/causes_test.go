@@ -15,11 +15,12 @@ import (
 )
 
 // text returns the causes of an explanation with their remedies.
-func text(e *warrenv1.ExplainResponse) (all string) {
+func text(e *warrenv1.ExplainResponse) string {
+	var all strings.Builder
 	for _, c := range e.GetCauses() {
-		all += c.GetMessage() + " → " + c.GetRemedy() + "\n"
+		all.WriteString(c.GetMessage() + " → " + c.GetRemedy() + "\n")
 	}
-	return all
+	return all.String()
 }
 
 func TestCausesOfService(t *testing.T) {
