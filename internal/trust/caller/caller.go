@@ -19,8 +19,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -212,30 +210,19 @@ func expired(role warrenv1.Role, name string, key []byte, why error) Caller {
 // the socket already limits who can connect. This function checks the user again, with the user id
 // that the kernel reports.
 func account(c *net.UnixConn) Caller {
-	peer, err := peerOf(c)
+	uid, gid, err := peerOf(c)
 	if err != nil {
 		return anonymous(fmt.Errorf("identify the user of the unix socket: %w", err))
 	}
-	name := strconv.Itoa(int(peer.Uid))
+	name := strconv.Itoa(int(uid))
 	found, err := user.LookupId(name)
 	if err == nil {
 		name = found.Username
 	}
-	if peer.Uid == 0 || int(peer.Uid) == os.Geteuid() || inGroup(found, peer.Gid) {
+	if uid == 0 || int(uid) == os.Geteuid() || inGroup(found, gid) {
 		return Caller{Role: warrenv1.Role_ROLE_ADMIN, Name: name, Local: true}
 	}
 	return anonymous(fmt.Errorf("user %s is neither root nor in the group %s", name, SocketGroup))
-}
-
-func peerOf(c *net.UnixConn) (*unix.Ucred, error) {
-	raw, err := c.SyscallConn()
-	if err != nil {
-		return nil, err
-	}
-	var peer *unix.Ucred
-	var failed error
-	err = raw.Control(func(fd uintptr) { peer, failed = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
-	return peer, errors.Join(err, failed)
 }
 
 func inGroup(u *user.User, primary uint32) bool {
