@@ -166,8 +166,11 @@ func (c *VolumeRestore) Run(ctx context.Context, s *Session) error {
 	switch {
 	case err != nil:
 		// The tasks may have been stopped. They start again with the files that they had.
+		// The wait is short, because the restore may have failed together with their node.
+		brief, cancel := context.WithTimeout(ctx, 15*time.Second)
+		defer cancel()
 		if ctx.Err() == nil {
-			_ = s.awaitServices(ctx, LookOn{Detach: c.Detach, Quiet: true}, stopped.working) // err is the cause
+			_ = s.awaitServices(brief, LookOn{Detach: c.Detach, Quiet: true}, stopped.working) // err is the cause
 		}
 		return err
 	case c.Latest:
