@@ -85,7 +85,7 @@ func TestStackDeploys(t *testing.T) {
 	b.visit("/stacks/shop")
 	b.sees("Deploy 2", "-     image: shop:1", "+     image: shop:2", "updated by deploy 2")
 	b.click("Roll back to this")
-	b.sees("warrenctl stack rollback shop --to 1", "shop_web")
+	b.sees("warrenctl stack rollback shop --to 1", "back to revision 1") // the plan moves the button when it appears
 	b.click("Roll back to deploy 1")
 	b.sees("with the content of deploy 1")
 }
