@@ -16,7 +16,16 @@ func (m *Membership) RecordElection(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	term, cause, previous := node.Election()
+	var last *statev1.Member // the winner of the last recorded election
+	for member := range m.o.Store.Snapshot().Members() {
+		if member.GetElection().GetTerm() > last.GetElection().GetTerm() {
+			last = member
+		}
+	}
+	term, cause, previous := node.Election(last.GetElection().GetTerm())
+	if id := last.GetMeta().GetId(); previous == "" && id != m.o.Self() {
+		previous = id // this manager has started after the leader was lost
+	}
 	for recorded := false; ; {
 		var changed <-chan struct{}
 		var retry <-chan time.Time

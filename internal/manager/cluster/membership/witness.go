@@ -80,7 +80,7 @@ func (m *Membership) PassLeadership(ctx context.Context) error {
 		on, changed := m.Witness()
 		if on {
 			replicated = node.Replicated()
-			term, _, _ := node.Election()
+			term, _, _ := node.Election(0)
 			recorded := m.o.Store.Snapshot().Member(m.o.Self()).GetElection().GetTerm() == term || time.Now().After(recordedBy)
 			if recorded {
 				if !times.Wait(ctx, time.Until(m.witness.pace.next())) {

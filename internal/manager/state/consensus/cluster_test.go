@@ -540,7 +540,7 @@ func TestTransferLeadershipToReachableManager(t *testing.T) {
 		if next := c.leader(); next == leader || next == away || time.Since(began) > 100*time.Millisecond {
 			t.Errorf("%s leads after %v, the leader before was %s", next.id, time.Since(began), leader.id)
 		}
-		if _, cause, previous := c.leader().Election(); cause != statev1.ElectionCause_ELECTION_CAUSE_TRANSFER || previous != leader.id {
+		if _, cause, previous := c.leader().Election(0); cause != statev1.ElectionCause_ELECTION_CAUSE_TRANSFER || previous != leader.id {
 			t.Errorf("got cause %v after leader %q", cause, previous)
 		}
 		if err := leader.TransferLeadership(t.Context()); !errors.Is(err, consensus.ErrNotLeader) {

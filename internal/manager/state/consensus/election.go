@@ -133,8 +133,8 @@ func (n *Node) startElection() {
 		err = n.transport.RequestVote(n.id, addr, request, &raft.RequestVoteResponse{})
 	}
 	if err == nil {
-		n.started.Store(n.raft.CurrentTerm() + 1)
 		err = n.transport.TimeoutNow(n.id, addr, &raft.TimeoutNowRequest{RPCHeader: n.header()}, &raft.TimeoutNowResponse{})
+		n.watcher.campaigned()
 	}
 	if err != nil {
 		n.options.Logger.Warn("failed to start an election at once; waiting for the election timeout", "error", err)

@@ -16,9 +16,9 @@ func TestSilentLeaderReplacedWithinThreeSeconds(t *testing.T) {
 			random := rand.New(rand.NewPCG(1, uint64(size)))
 			c.network.Delay(func(string, string) time.Duration { return rand.N(2 * time.Millisecond) })
 			var took []time.Duration
-			explained := 0
 			for range 60 {
 				leader := c.leader()
+				term := leader.Stats().Term
 				time.Sleep(time.Second + time.Duration(random.Int64N(int64(time.Second))))
 				// One manager misses the last write, so that it cannot win if it notices the loss last.
 				c.network.Cut(leader.id, c.follower().id)
@@ -32,18 +32,13 @@ func TestSilentLeaderReplacedWithinThreeSeconds(t *testing.T) {
 					t.Fatal(err)
 				}
 				took = append(took, time.Since(began))
-				if _, cause, previous := next.Election(); cause == statev1.ElectionCause_ELECTION_CAUSE_LEADER_SILENT && previous == leader.id {
-					explained++
-				}
+				expectSilent(t, next, leader, term)
 				leader.stop()
 				c.network.MendAll()
 				back := c.start(leader.id)
 				if err := back.AwaitApplied(t.Context(), c.leader().store.Snapshot().Index()); err != nil {
 					t.Fatal(err)
 				}
-			}
-			if explained < 55 { // a winner that has first voted for another candidate may not know the cause
-				t.Errorf("only %d winners know that the leader was silent", explained)
 			}
 			slices.Sort(took)
 			if took[len(took)-2] > 3*time.Second || took[len(took)-1] > 4*time.Second { // a vote can be split
@@ -60,6 +55,7 @@ func TestReplaceLeaderWithoutTimeout(t *testing.T) {
 			c.network.Delay(func(string, string) time.Duration { return rand.N(2 * time.Millisecond) })
 			for range 20 {
 				leader := c.leader()
+				term := leader.Stats().Term
 				leader.stop()
 				began := time.Now()
 				for _, m := range c.members {
@@ -73,7 +69,7 @@ func TestReplaceLeaderWithoutTimeout(t *testing.T) {
 				if took := time.Since(began); took > 300*time.Millisecond {
 					t.Errorf("%d managers: the new leader accepted a write after %v", size, took)
 				}
-				if _, cause, _ := c.leader(leader.id).Election(); cause != statev1.ElectionCause_ELECTION_CAUSE_LEADER_ENDED {
+				if _, cause, _ := c.leader(leader.id).Election(term); cause != statev1.ElectionCause_ELECTION_CAUSE_LEADER_ENDED {
 					t.Errorf("%d managers: got cause %v", size, cause)
 				}
 				back := c.start(leader.id)

@@ -31,8 +31,7 @@ type Node struct {
 	changing  chan struct{}         // semaphore for membership changes and leadership transfers
 	offers    offers                // guarded by changing
 	lead      chan bool
-	replacing atomic.Bool   // set while ReplaceLeader runs
-	started   atomic.Uint64 // the term of the last election that startElection has started
+	replacing atomic.Bool // set while ReplaceLeader runs
 }
 
 // Open starts the node with the contents of its data folder. If the folder is empty, the node waits

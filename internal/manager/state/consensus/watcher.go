@@ -26,7 +26,7 @@ type watcher struct {
 	lastLeader  raft.ServerID // also set while there is no leader
 	ledSince    time.Time     // see LedSince
 	lostAt      time.Time     // when the last leader was lost
-	loss        loss          // why the last leader was lost
+	leaderships []leadership  // the most recent ones, oldest first
 	changed     chan struct{} // closed when one of the other two fields changes
 	unreachable map[raft.ServerID]bool
 }
@@ -52,6 +52,9 @@ func (w *watcher) start(n *Node) {
 	// The filter function handles each observation directly and passes none to the channel, because
 	// raft drops observations when a channel is full.
 	n.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
+		if _, is := o.Data.(raft.LeaderObservation); is {
+			w.recordLeader(n)
+		}
 		w.handleObservation(o.Data)
 		// While there is a leader, a copy of a manager's machine could ask, too.
 		from, is := n.options.Transport.(interface{ Heard(from []byte) })
@@ -65,6 +68,7 @@ func (w *watcher) start(n *Node) {
 		}
 		return false
 	}))
+	w.recordLeader(n) // raft has been running without the observer
 	w.done.Go(func() {
 		for {
 			w.update(n)
@@ -168,9 +172,6 @@ func (w *watcher) update(n *Node) {
 	defer w.mu.Unlock()
 	if w.seen.equal(now) {
 		return
-	}
-	if now.leader != w.seen.leader {
-		w.recordLoss(n, now.leader)
 	}
 	switch {
 	case now.leader == "" && w.seen.leader != "":
