@@ -440,6 +440,8 @@ func (a *agent) serve(ctx context.Context, ready func()) error {
 // starts or ends.
 func (a *agent) session(ctx context.Context, mine *pki.Credentials, onChange func(manager string, problem error)) error {
 	return session.Run(ctx, session.Options{
+		SearchManagers: a.member.AskFormerManagers,
+
 		ShuttingDown: facts.ShuttingDown,
 		Managers:     a.member,
 		Instance:     a.instance,

@@ -39,6 +39,7 @@ type fakeManager struct {
 	life    time.Duration
 	age     time.Duration // of the certificates that it issues
 	refusal error         // answers every call
+	listed  []string      // the managers in the answer to a renewal
 	joins   int
 	renews  chan string // names, as they are renewed
 }
@@ -178,7 +179,7 @@ func (m *fakeManager) Renew(ctx context.Context, req *warrenv1.RenewRequest) (*w
 		return nil, rpc.NewError(connect.CodePermissionDenied, who.Refused)
 	}
 	m.renews <- name
-	return &warrenv1.RenewResponse{Certificate: certificate, Roots: m.roots, Bridge: m.bridge}, nil
+	return &warrenv1.RenewResponse{Certificate: certificate, Roots: m.roots, Bridge: m.bridge, Managers: m.listed}, nil
 }
 
 // record is a Record in memory.

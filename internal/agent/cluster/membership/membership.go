@@ -50,6 +50,8 @@ type Membership struct {
 	directories chan *warrenv1.Directory
 	reopen      chan struct{}
 
+	addresses sync.Mutex // held while a list of managers replaces the recorded one
+
 	mu      sync.Mutex
 	key     *ecdsa.PrivateKey // for joining; a retry uses the same key and so gets the same name
 	changed chan struct{}     // closed and replaced when the credentials change
@@ -142,13 +144,9 @@ func (m *Membership) Addrs() []string { return union(m.Record.Managers(), m.Seed
 // CAs are applied.
 func (m *Membership) ApplyDirectory(d *warrenv1.Directory, via string) {
 	if len(d.GetManagers()) > 0 {
-		// Also store the address at which this manager was reached. This address works, even if the
-		// manager itself has sent another one.
-		if addrs := union(d.GetManagers(), []string{via}); !slices.Equal(addrs, m.Record.Managers()) {
-			if err := m.Record.RecordManagers(addrs); err != nil {
-				m.Logger.Error("cannot store the managers' addresses", "error", err)
-			}
-		}
+		m.addresses.Lock()
+		m.recordManagers(d.GetManagers(), via)
+		m.addresses.Unlock()
 	}
 	if len(d.GetRoots()) == 0 {
 		return
@@ -159,6 +157,20 @@ func (m *Membership) ApplyDirectory(d *warrenv1.Directory, via string) {
 			return
 		case <-m.directories: // discard the older one
 		}
+	}
+}
+
+// recordManagers stores the addresses that a manager has listed, and the address at which this
+// manager was reached. That address works, even if the manager has listed another one. The caller
+// holds m.addresses.
+func (m *Membership) recordManagers(listed []string, via string) {
+	addrs := union(listed, []string{via})
+	if slices.Equal(addrs, m.Record.Managers()) {
+		return
+	}
+	err := m.updateFormer(listed, via)
+	if err := errors.Join(err, m.Record.RecordManagers(addrs)); err != nil {
+		m.Logger.Error("cannot store the managers' addresses", "error", err)
 	}
 }
 
@@ -180,7 +192,7 @@ func (m *Membership) Forget(ctx context.Context) error {
 	default:
 	}
 	m.set(nil)
-	return m.Record.RecordManagers(nil)
+	return errors.Join(m.deleteFormer(), m.Record.RecordManagers(nil))
 }
 
 // union returns the addresses of a and then of b, without duplicates and at most maxManagers.

@@ -187,6 +187,9 @@ type Pushes interface {
 // Options configures Run.
 type Options struct {
 	Managers Managers
+	// SearchManagers, if set, is called in the background when no manager has accepted a session.
+	// It may change the addresses that Managers returns.
+	SearchManagers func(context.Context)
 	// Instance is a random id of this process. With this id, the managers can distinguish a machine
 	// from a copy of this machine.
 	Instance string
@@ -275,12 +278,15 @@ func Run(ctx context.Context, o Options) error {
 	defer c.streams.Wait()
 	defer c.closeStandby()
 	defer c.notify("", nil)
+	search, stopSearch := c.searchManagers(ctx)
+	defer stopSearch()
 
 	wait, round := newBackoff(time.Now()), newRound("", "")
 	repeats := 0 // see maxRepeats
 	for ctx.Err() == nil {
 		manager, ok := round.next(o.Managers.Addrs())
 		if !ok {
+			search()
 			if !round.tried() {
 				c.notify("", errNoManager)
 				wait.failed(refusedWait)
