@@ -57,7 +57,7 @@ import (
 //	until RE on M COMMAND...
 //	                       repeat a command on a machine until its output matches the regular
 //	                       expression; that output becomes stdout. "! until" repeats the command
-//	                       until the output does not match
+//	                       until it succeeds and its output does not match
 //	until RE*N ...         repeat until the expression matches exactly N times
 //	until RE within D on M COMMAND...
 //	                       fail if this takes longer than the duration D
@@ -459,33 +459,36 @@ func runUntil(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	var seen string
 	ts.Check(wait(s.ctx, args[0], func(ctx context.Context) error {
-		if seen = look(ctx); wanted.matches(seen) == neg {
-			return fmt.Errorf("the last output was:\n%s", seen)
+		var failure error
+		seen, failure = look(ctx)
+		// A failed command can show that a text is there, as `pgrep -c` does with 0. It cannot show
+		// that a text is missing, or that the output is empty.
+		conclusive := failure == nil || !neg && !wanted.matches("")
+		if conclusive && wanted.matches(seen) != neg {
+			return nil
 		}
-		return nil
+		return errors.Join(fmt.Errorf("the last output was:\n%s", seen), failure)
 	}))
 	fmt.Fprint(ts.Stdout(), seen)
 }
 
 // observer returns a function that returns the current output of a source. The source is either a
 // command that runs on a machine again at each call, or a background command that was started
-// earlier.
-func (s *story) observer(source string, args []string) (func(context.Context) string, error) {
+// earlier. If the repeated command fails, the function returns the error beside the output.
+func (s *story) observer(source string, args []string) (func(context.Context) (string, error), error) {
 	switch {
 	case source == "on" && len(args) >= 2:
 		m, err := s.machine(args[0])
-		return func(ctx context.Context) string {
+		return func(ctx context.Context) (string, error) {
 			var output bytes.Buffer
 			command := m.Command(ctx, args[1:]...)
 			command.Stdout, command.Stderr = &output, &output
-			if err := command.Run(); err != nil {
-				fmt.Fprintln(&output, err)
-			}
-			return output.String()
+			err := command.Run()
+			return output.String(), err
 		}, err
 	case source == "of" && len(args) == 1:
 		b, err := s.backgroundOf(args)
-		return func(context.Context) string { return b.output.String() }, err
+		return func(context.Context) (string, error) { return b.output.String(), nil }, err
 	}
 	return nil, errUsage
 }
