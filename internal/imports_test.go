@@ -8,6 +8,7 @@ import (
 	"errors"
 	"go/build"
 	"io"
+	"io/fs"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -50,6 +51,7 @@ type listedPackage struct {
 
 func packages(t *testing.T) []listedPackage {
 	t.Helper()
+	readAllFolders(t)
 	var stderr bytes.Buffer
 	list := exec.CommandContext(t.Context(), "go", "list", "-json=ImportPath,Imports", module+"...")
 	list.Stderr = &stderr
@@ -68,6 +70,23 @@ func packages(t *testing.T) []listedPackage {
 			t.Fatal(err)
 		}
 		all = append(all, p)
+	}
+}
+
+// readAllFolders makes Go's cache of results notice each changed file of the module. The cache sees the
+// sizes and times in the folders that a test reads, but not what `go list` reads.
+func readAllFolders(t *testing.T) {
+	t.Helper()
+	for _, top := range []string{"../cmd", "../internal", "../packaging", "../proto", "../systemd", "../test"} {
+		err := filepath.WalkDir(top, func(_ string, entry fs.DirEntry, err error) error {
+			if err == nil && slices.Contains([]string{"node_modules", "testdata"}, entry.Name()) {
+				return fs.SkipDir
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package ospackages
 
 import (
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -9,8 +10,10 @@ import (
 )
 
 func TestProgramVersionReversesPackageVersion(t *testing.T) {
+	const script = "../../packaging/version.sh"
+	_, _ = os.Stat(script) // makes Go's cache of results notice a change of the script
 	for _, version := range []string{"v1.2.0", "v1.2.0-rc.1", "v1.2.0-4-gabcdef012345", "v1.2.0-rc.1-4-gabcdef012345", "v1.2.0-dev", "v1.2.0-dev.20261222133000", "v1.2.0-dirty", "v1.2.0-dev.20261222133000-dirty"} {
-		out, err := exec.CommandContext(t.Context(), "../../packaging/version.sh", version).Output()
+		out, err := exec.CommandContext(t.Context(), script, version).Output()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -20,6 +20,7 @@ func newSource(t *testing.T) source {
 	if err != nil {
 		t.Fatal(err)
 	}
+	_, _ = os.ReadDir(root + "/packaging") // makes Go's cache of results notice a change of the scripts
 	s := source{t, t.TempDir()}
 	s.run(`mkdir packaging; cp "$1"/.gitattributes .; cp "$1"/packaging/{identity,version}.sh packaging
 		echo 0.4.0 >VERSION; git init -q; git add .; git commit -qm first`, root)

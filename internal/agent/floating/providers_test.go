@@ -53,6 +53,7 @@ func TestProviderHooks(t *testing.T) {
 			t.Skip("needs " + program)
 		}
 	}
+	_, _ = os.ReadDir("../../../packaging/hooks") // makes Go's cache of results notice a change of the hooks
 	const token = "s3cr3t_T0ken"
 	for _, c := range []struct{ provider, address, token, last, problem string }{
 		{provider: "hetzner", address: "203.0.113.10", last: "GET /actions/13"},
