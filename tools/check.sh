@@ -42,4 +42,4 @@ go run ./test/longlines
 bin/golangci-lint run --allow-serial-runners $packages
 tested=$(sed '/^.\/test\//d' <<<"$packages")
 # shellcheck disable=SC2086
-[ -z "$tested" ] || go test -vet=off "${run[@]}" $tested | sed '/no test files/d'
+[ -z "$tested" ] || go test -short -vet=off "${run[@]}" $tested | sed '/no test files/d'

@@ -241,7 +241,7 @@ func TestCommandJSONOutputHasExpectedKeys(t *testing.T) {
 		var out, said bytes.Buffer
 		streams := &output.Streams{In: strings.NewReader(""), Out: output.Stream{Writer: &out}, Err: output.Stream{Writer: &said}, Now: time.Now}
 		c := &cli{}
-		parsed, err := newParser(t.Context(), c, streams, func(int) {}, nil).Parse(line)
+		parsed, err := newParser(t.Context(), c, streams, func(int) {}, findCommand(line)).Parse(line)
 		if err != nil {
 			t.Errorf("%q: %v", line, err)
 			return nil

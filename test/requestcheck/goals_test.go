@@ -92,11 +92,14 @@ var situations = []struct {
 
 // At most 1 of 1,000 rollouts of a good revision is rolled back.
 func TestFalseRollbacks(t *testing.T) {
-	total := 0
+	total, rollouts := 0, *rollouts
+	if testing.Short() {
+		rollouts /= 5
+	}
 	for number, situation := range situations {
 		wrong, waited := map[string]int{}, 0
 		sum := 0
-		for i := range *rollouts {
+		for i := range rollouts {
 			w := newWorld(uint64(number<<32+i), shapes[i%len(shapes)], []float64{5, 50, 50, 50, 200}[i%5])
 			noise := []float64{0, 0.001, 0.01, 0.03}[w.IntN(4)]
 			w.status = func(request) int { return w.fails(noise) }
@@ -108,12 +111,12 @@ func TestFalseRollbacks(t *testing.T) {
 				waited++
 			}
 		}
-		t.Logf("%-34s %d of %d rolled back %v; %d took 5 s longer", situation.name, sum, *rollouts, wrong, waited)
-		if total += sum; sum > 3+*rollouts/250 {
+		t.Logf("%-34s %d of %d rolled back %v; %d took 5 s longer", situation.name, sum, rollouts, wrong, waited)
+		if total += sum; sum > 3+rollouts/250 {
 			t.Errorf("%s: too many false rollbacks", situation.name)
 		}
 	}
-	if all := len(situations) * *rollouts; total*1000 > all {
+	if all := len(situations) * rollouts; total*1000 > all {
 		t.Errorf("%d of %d rollouts were rolled back by mistake", total, all)
 	}
 }

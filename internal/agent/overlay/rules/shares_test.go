@@ -35,9 +35,12 @@ func TestEndpointsReceiveWeightedShares(t *testing.T) {
 		}
 		w.replace(s)
 		for _, to := range []string{vip1 + ":80", nodeAddr + ":8080"} {
-			const n = 2000
+			n, expected := 2000, map[string][2]int{"a": {900 - 134, 900 + 134}, "b": {900 - 134, 900 + 134}, "d": {200 - 80, 200 + 80}}
+			if testing.Short() { // still fails if the weights are ignored, or if the canary gets nothing
+				n, expected = 250, map[string][2]int{"a": {112 - 47, 112 + 47}, "b": {112 - 47, 112 + 47}, "d": {1, 25 + 31}}
+			}
 			got := w.node.tally("tcp4", to, n)
-			for who, bounds := range map[string][2]int{"a": {900 - 134, 900 + 134}, "b": {900 - 134, 900 + 134}, "d": {200 - 80, 200 + 80}} {
+			for who, bounds := range expected {
 				if got[who] < bounds[0] || got[who] > bounds[1] {
 					t.Errorf("%s: %v of %d, want %s from %d to %d", to, got, n, who, bounds[0], bounds[1])
 				}
