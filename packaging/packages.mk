@@ -68,7 +68,7 @@ build/apt.done: build/documents.done | $(after-setup)
 	@$(call timed,packages,$(call build-packages,$(HOST),build/packages); $(call test-repository,build/packages,build/apt))
 	@touch $@
 
-test-packages: host-packages build/next.done build/apt-0.2.0.done build/apt-0.3.0.done tools-image
+test-packages: host-packages build/next.done build/apt-0.2.0.done build/apt-0.3.0.done
 
 tools-image: setup
 	@$(SUDO) ./test/machine/toolsimage.sh

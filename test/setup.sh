@@ -11,7 +11,7 @@ set -euo pipefail
 PATH=$PATH:/usr/sbin:/sbin
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 
-packages=() builders=("$here/machine/rootimage.sh")
+packages=() promtool= builders=("$here/machine/rootimage.sh")
 want() { # command, packages that bring it
 	command -v "$1" >/dev/null || packages+=("${@:2}")
 }
@@ -44,6 +44,9 @@ if [ "${1:-}" != --machines ]; then
 	want ar binutils
 	want mkfs.btrfs btrfs-progs
 	want zstd zstd
+	want podman podman
+	want buildah buildah
+	command -v promtool >/dev/null || promtool=missing
 	if [ "$(uname -m)" = x86_64 ]; then
 		want qemu-system-x86_64 qemu-system-x86
 		want nbdkit nbdkit
@@ -71,7 +74,7 @@ built=true
 for builder in "${builders[@]}"; do
 	[ -e "$("$builder" --path)" ] || built=false
 done
-if [ ${#packages[@]} = 0 ] && $built; then
+if [ ${#packages[@]} = 0 ] && [ -z "$promtool" ] && $built; then
 	exit 0
 fi
 if [ "$(id -u)" != 0 ]; then
@@ -99,6 +102,16 @@ if [ ${#packages[@]} -gt 0 ]; then
 	fi
 	rm -f "$log"
 	echo "setup: installed after $SECONDS s"
+fi
+
+# In Debian 12, promtool is part of the package prometheus, whose installation would start a server.
+if [ -n "$promtool" ] && command -v apt-get >/dev/null; then
+	apt-get -qq -o DPkg::Lock::Timeout=300 update
+	package=prometheus download=$(mktemp -d)
+	! apt-cache show promtool 2>/dev/null | grep -q '^Package:' || package=promtool
+	(cd "$download" && apt-get -qq -o APT::Sandbox::User=root download $package && dpkg-deb --extract ./*.deb .)
+	install "$download/usr/bin/promtool" /usr/local/bin/
+	rm -rf "$download"
 fi
 
 # In a container, modprobe cannot load modules into the host's kernel. This is not an error here: a

@@ -4,32 +4,22 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
-  ci:
-    name: ${{ matrix.run }}
-    strategy:
-      fail-fast: false
-      matrix:
-        run:
-          # Together, the first five are "make test-all".
-          - make test
-          - make test-stories test-debian13 test-demo test-drill && make test-takeover
-          - make test-race
-          - make test-simulation
-          - make lint packages-lint
-          # Together, these two are "make test-kernel".
-          - make test-kernel-amd64 && make test-kernel-arm64
-          - make test-kernel-mirrors
+  change:
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ contains(matrix.run, 'mirrors') && 180 || 90 }}
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
@@ -40,4 +30,39 @@ jobs:
           cache-dependency-path: |
             go.sum
             tools/go.sum
-      - run: ${{ matrix.run }}
+      # The record of the queue passes from one run to the next, also after a failure.
+      - uses: actions/cache/restore@v4
+        with:
+          path: ${{ runner.temp }}/checks.json
+          key: checks-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: checks-
+      - run: WARREN_TEST_RECORD=$RUNNER_TEMP/checks.json .ci/run
+      - uses: actions/cache/save@v4
+        if: always()
+        with:
+          path: ${{ runner.temp }}/checks.json
+          key: checks-${{ github.run_id }}-${{ github.run_attempt }}
+
+  nightly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    name: make test-all ${{ matrix.checks }}
+    strategy:
+      fail-fast: false
+      matrix:
+        checks: # together, the whole queue
+          - RUN='^mirrors/'
+          - RUN='^race/'
+          - SKIP='^(mirrors|race)/'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+          cache-dependency-path: |
+            go.sum
+            tools/go.sum
+      - run: make test-all ${{ matrix.checks }}

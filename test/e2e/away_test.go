@@ -26,6 +26,7 @@ const (
 	caughtUpWithin = time.Minute
 )
 
+// covers: internal/manager/state/consensus internal/manager/transport
 func TestRestartedManagerReceives10000MissedWrites(t *testing.T) {
 	t.Parallel()
 	r := newTrio(t)

@@ -7,6 +7,9 @@
 // that this package adds. "make e2e RUN=regexp" runs some scripts, "make test" those that
 // test/tests.mk lists, and "make test-all" all of them.
 //
-// The scripts in the folder mirrors run on emulated machines, whose kernel has DRBD. "make test-all"
-// runs one of them, and "make test-kernel RUN=mirrors" all.
+// The scripts in the folder mirrors run on emulated machines, whose kernel has DRBD. "make test-kernel
+// RUN=mirrors" runs all of them on one cluster.
+//
+// The opening comment of each script ends with a line "covers: FOLDER…". If one of these folders
+// changes, the queue of checks (test/queue) runs the script early.
 package e2e

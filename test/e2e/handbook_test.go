@@ -101,6 +101,8 @@ func TestFindCommandsOnDocumentationPage(t *testing.T) {
 // before it, errors included: "…" stands for any text, and white space, nodes, ids, versions, sizes
 // and times may differ. All other blocks are files, and their names stand at the end of the line
 // above.
+//
+// covers: README.md docs/getting-started.md internal/ctl/machines internal/ctl/output
 func TestGettingStartedPage(t *testing.T) {
 	follow(t, "../../docs/getting-started.md", "../../README.md")
 }

@@ -88,6 +88,7 @@ func (s *seat) signal(ctx context.Context, signal string) error {
 	return err
 }
 
+// covers: internal/manager/state internal/manager/transport test/history
 func TestAPIIsLinearizableWhileLeadersFail(t *testing.T) {
 	t.Parallel()
 	r := newTrio(t)

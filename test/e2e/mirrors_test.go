@@ -5,7 +5,6 @@ package e2e
 import (
 	"context"
 	"errors"
-	"flag"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,8 +17,6 @@ import (
 	"github.com/cuemby/warren/test/cluster"
 	"github.com/cuemby/warren/test/mirrored"
 )
-
-var allMirrors = flag.Bool("all-mirrors", false, "run all scripts in the folder mirrors, not only the takeover")
 
 // mirrorLogs is the folder for the journals of the machines with mirrored volumes.
 const mirrorLogs = "../../build/tests/mirrors"
@@ -46,9 +43,6 @@ func TestMirroredVolumes(t *testing.T) {
 		}
 	})
 	params := testscript.Params{Dir: "mirrors", RequireUniqueNames: true, Setup: pair.begin, Cmds: pair.commands()}
-	if !*allMirrors {
-		params.Dir, params.Files = "", []string{"mirrors/takeover.txtar"}
-	}
 	testscript.RunT(serial{t}, params)
 }
 

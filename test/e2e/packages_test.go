@@ -86,7 +86,7 @@ func machinesFor(ctx context.Context, env *testscript.Env) (machine.Options, err
 	path, err := exec.CommandContext(ctx, "../machine/toolsimage.sh", "--path").Output()
 	root := strings.TrimSpace(string(path))
 	if _, missing := os.Stat(root); err != nil || missing != nil {
-		return machine.Options{}, fmt.Errorf("run \"make test-packages\" first: %w", errors.Join(err, missing))
+		return machine.Options{}, fmt.Errorf("run \"make tools-image\" first: %w", errors.Join(err, missing))
 	}
 	return machine.Options{Root: root}, nil
 }

@@ -12,8 +12,8 @@
 // the faults stop, the cluster must reach the state that its services specify, and report this.
 // Then it must write nothing more, and keep nothing of removed services.
 //
-// By default, the worlds are few and small. "make test-simulation" runs more and larger ones. To
-// run even more worlds:
+// By default, the worlds are few and small. "make test-all RUN=^simulation" runs more and larger
+// ones. To run even more worlds:
 //
 //	go test ./internal/manager/simulation -run SmallWorlds -worlds 100000 -timeout 2h
 //
