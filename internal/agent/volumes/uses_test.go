@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -160,29 +161,32 @@ func TestFillEmptyNamedVolume(t *testing.T) {
 }
 
 func TestMeasureVolumeSizes(t *testing.T) {
-	s := open(t, t.TempDir())
-	dir := createNamed(t, s, volume("v1", "a"), "12345")
-	if err := os.Link(filepath.Join(dir, "note"), filepath.Join(dir, "link")); err != nil {
-		t.Fatal(err)
-	}
-	sizes := s.Sizes(t.Context(), []string{"unknown", "v1"})
-	if len(sizes) != 1 || sizes[0].GetVolumeId() != "v1" || sizes[0].GetSizeBytes() != 5 || sizes[0].GetCounting() {
-		t.Errorf("got %v, want 5 bytes", sizes)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := open(t, t.TempDir())
+		dir := createNamed(t, s, volume("v1", "a"), "12345")
+		if err := os.Link(filepath.Join(dir, "note"), filepath.Join(dir, "link")); err != nil {
+			t.Fatal(err)
+		}
+		sizes := s.Sizes(t.Context(), []string{"unknown", "v1"})
+		if len(sizes) != 1 || sizes[0].GetVolumeId() != "v1" || sizes[0].GetSizeBytes() != 5 || sizes[0].GetCounting() {
+			t.Errorf("got %v, want 5 bytes", sizes)
+		}
 
-	createNamed(t, s, volume("v2", "b"), "12345")
-	for range maxCounts {
-		s.counting <- struct{}{} // other volumes are being counted
-	}
-	began := time.Now()
-	sizes = s.Sizes(t.Context(), []string{"v1", "v2"})
-	if took := time.Since(began); took < sizesWithin || len(sizes) != 2 || sizes[0].GetCounting() || !sizes[1].GetCounting() {
-		t.Errorf("got %v after %v, want the known size of v1, and that v2 is being counted", sizes, took)
-	}
-	for range maxCounts {
-		<-s.counting
-	}
-	if sizes = s.Sizes(t.Context(), []string{"v2"}); sizes[0].GetSizeBytes() != 5 || sizes[0].GetCounting() {
-		t.Errorf("got %v, want that the count has continued", sizes)
-	}
+		createNamed(t, s, volume("v2", "b"), "12345")
+		for range maxCounts {
+			s.counting <- struct{}{} // other volumes are being counted
+		}
+		began := time.Now()
+		sizes = s.Sizes(t.Context(), []string{"v1", "v2"})
+		if took := time.Since(began); took != sizesWithin || len(sizes) != 2 ||
+			sizes[0].GetCounting() || !sizes[1].GetCounting() {
+			t.Errorf("got %v after %v, want the known size of v1, and that v2 is being counted", sizes, took)
+		}
+		for range maxCounts {
+			<-s.counting
+		}
+		if sizes = s.Sizes(t.Context(), []string{"v2"}); sizes[0].GetSizeBytes() != 5 || sizes[0].GetCounting() {
+			t.Errorf("got %v, want that the count has continued", sizes)
+		}
+	})
 }

@@ -805,10 +805,19 @@ func TestOtherNodesUnreachableWithoutWireGuardDevice(t *testing.T) {
 	k := h.attach("one", 2)
 	far := netip.MustParseAddr("10.208.9.9")
 	for _, from := range []*task{k, h.asTask()} {
-		start := time.Now()
-		if _, err := from.call(far); err == nil || time.Since(start) > 2500*time.Millisecond { // a missing neighbour takes 3 s
-			t.Errorf("connection from %s: got %v after %v, want an error at once", from.addr, err, time.Since(start))
+		if _, err := from.call(far); !errors.Is(err, unix.EHOSTUNREACH) {
+			t.Errorf("connection from %s: got %v, want no route to the host", from.addr, err)
 		}
+		// A missing neighbour causes the same error, but only after 3 s.
+		h.inside(from.ns, func() error {
+			neighbours, err := netlink.NeighList(0, netlink.FAMILY_V4)
+			for _, n := range neighbours {
+				if n.State&(netlink.NUD_INCOMPLETE|netlink.NUD_FAILED) != 0 {
+					t.Errorf("%s waited for the neighbour %s, want an error at once", from.addr, n.IP)
+				}
+			}
+			return err
+		})
 	}
 	h.sh("ip link add warren-wg type veth peer name warren-wg-p")
 	h.up()

@@ -142,12 +142,6 @@ func TestWatchReportsUplinkChanges(t *testing.T) {
 		ip addr add 192.0.2.1/24 dev uplink
 		ip route add default via 192.0.2.2`)
 	h.up()
-	notified := make(chan struct{}, 100)
-	ended := make(chan error, 1)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	go func() { ended <- h.links.WatchUplinks(ctx, func() { notified <- struct{}{} }) }()
-	waitChange(t, notified)
 	for _, change := range []string{
 		"ip link set uplink mtu 1400",
 		"ip route replace 198.51.100.0/24 via 192.0.2.2 mtu 1300",
@@ -156,6 +150,12 @@ func TestWatchReportsUplinkChanges(t *testing.T) {
 		"ip rule add from 192.0.2.1 table 7",
 		"ip link del uplink",
 	} {
+		// One change can cause several notifications, so each change has its own watcher.
+		notified := make(chan struct{}, 100)
+		ended := make(chan error, 1)
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() { ended <- h.links.WatchUplinks(ctx, func() { notified <- struct{}{} }) }()
+		waitChange(t, notified)
 		// These changes must not be reported: changes of Warren's own links, and changes that
 		// cannot affect an uplink.
 		h.attach("one", 2)
@@ -166,16 +166,9 @@ func TestWatchReportsUplinkChanges(t *testing.T) {
 		}
 		h.sh(change)
 		waitChange(t, notified)
-		for quiet := false; !quiet; { // one change can cause several notifications
-			select {
-			case <-notified:
-			case <-time.After(100 * time.Millisecond):
-				quiet = true
-			}
+		cancel()
+		if err := <-ended; err != nil {
+			t.Error(err)
 		}
-	}
-	cancel()
-	if err := <-ended; err != nil {
-		t.Error(err)
 	}
 }

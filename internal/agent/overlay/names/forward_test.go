@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/test/bufconn"
 )
 
 func mustAnswer(t *testing.T, m *dns.Msg, want ...string) {
@@ -173,12 +175,16 @@ func TestDNSForwardResendsLostPacket(t *testing.T) {
 
 func TestDNSForwardTimeoutWithoutAnswer(t *testing.T) {
 	t.Parallel()
-	up := startUpstream(t, "127.0.1.1:0", saysNothing)
-	s := startServer(t, cluster(), up)
-	begun := time.Now()
-	m := ask(t, s, "udp", query("example.com", dns.TypeA))
-	if took := time.Since(begun); m.Rcode != dns.RcodeServerFailure || took > 5*time.Second {
-		t.Errorf("after %v:\n%s", took, m)
+	synctest.Test(t, func(t *testing.T) {
+		begun := time.Now()
+		m := newVirtualForwarder(t, saysNothing).ask("example.com")
+		if took := time.Since(begun); m.Rcode != dns.RcodeServerFailure || took >= 5*time.Second {
+			t.Errorf("after %v:\n%s", took, m)
+		}
+	})
+	s := startServer(t, cluster(), startUpstream(t, "127.0.1.1:0", saysNothing))
+	if m := ask(t, s, "udp", query("example.com", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
+		t.Errorf("want a failure:\n%s", m)
 	}
 	mustAnswer(t, ask(t, s, "udp", query("web", dns.TypeA)), "A 10.224.0.5")
 }
@@ -191,10 +197,12 @@ func TestDNSForwardFailsWithoutResolver(t *testing.T) {
 		"only ourselves":      startServer(t, cluster()),
 		"nobody at the other": startServer(t, cluster(), nobody),
 	} {
-		begun := time.Now()
-		m := ask(t, s, "udp", query("example.com", dns.TypeA))
-		if took := time.Since(begun); m.Rcode != dns.RcodeServerFailure || took > resolverTimeout {
-			t.Errorf("%s: after %v:\n%s", what, took, m)
+		if m := ask(t, s, "udp", query("example.com", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
+			t.Errorf("%s: want a failure:\n%s", what, m)
+		}
+		_, err := s.forwarder.lookUp(t.Context(), question{name: "example.com.", kind: dns.TypeA}, addr("127.0.0.1"))
+		if !errors.Is(err, errNoResolver) && !errors.Is(err, unix.ECONNREFUSED) {
+			t.Errorf("%s: got %v, want a failure that needs no timeout", what, err)
 		}
 	}
 }
@@ -417,6 +425,51 @@ func TestDNSForwardLimitPerClient(t *testing.T) {
 	close(release)
 }
 
+// packetPipe is a UDP socket with one client, for tests in virtual time.
+type packetPipe struct{ net.Conn }
+
+func (p packetPipe) ReadFrom(b []byte) (int, net.Addr, error) {
+	n, err := p.Read(b)
+	return n, &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}, err
+}
+
+func (p packetPipe) WriteTo(b []byte, _ net.Addr) (int, error) { return p.Write(b) }
+
+// Neither a query that waits for a resolver nor an idle TCP connection delays the end of the server.
+func TestDNSServerStopsAtOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newVirtualForwarder(t, saysNothing)
+		client, udp := net.Pipe()
+		tcp := bufconn.Listen(512)
+		s := &Server{
+			log: f.forwarder.log, zone: &zone{directory: cluster()}, forwarder: f.forwarder,
+			udp: packetPipe{udp}, tcp: tcp,
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		served := make(chan error, 1)
+		go func() { served <- s.Serve(ctx) }()
+		idle, err := tcp.Dial()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer idle.Close()
+		wire, _ := query("example.com", dns.TypeA).Pack()
+		_, _ = client.Write(wire)
+		go func() { _, _ = io.Copy(io.Discard, client) }()
+		synctest.Wait()
+		if n := f.resolvers[0].queries.Load(); n != 1 {
+			t.Errorf("the resolver got %d queries, want 1", n)
+		}
+		begun := time.Now()
+		stop()
+		if err := <-served; err != nil || time.Since(begun) > 0 {
+			t.Errorf("after %v: %v", time.Since(begun), err)
+		}
+	})
+}
+
 func TestDNSServerStopDuringQueries(t *testing.T) {
 	t.Parallel()
 	asked := make(chan struct{}, 1)
@@ -434,7 +487,7 @@ func TestDNSServerStopDuringQueries(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(ctx) }()
-	// The client over TCP sends no query. Its idle connection must not delay the end of the server.
+	// The client over TCP sends no query.
 	for _, transport := range []string{"udp", "tcp"} {
 		c, err := net.Dial(transport, s.Addr().String())
 		if err != nil {
@@ -447,10 +500,9 @@ func TestDNSServerStopDuringQueries(t *testing.T) {
 		}
 	}
 	<-asked
-	begun := time.Now()
 	stop()
-	if err := <-served; err != nil || time.Since(begun) > resolverTimeout {
-		t.Errorf("after %v: %v", time.Since(begun), err)
+	if err := <-served; err != nil {
+		t.Error(err)
 	}
 	if _, err := Listen(t.Context(), Options{Addr: s.Addr(), Directory: cluster()}); err != nil {
 		t.Errorf("the address is still in use: %v", err)

@@ -73,7 +73,7 @@ func TestNewConnectionsSucceedDuringRuleChanges(t *testing.T) {
 		s := service("one", vip1, aAddr, bAddr, cAddr)
 		s.Published = published(8080, 80, traffic.TCP)
 		w.replace(s)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		lost := make(chan error, 2)
 		for _, from := range []struct {
@@ -92,13 +92,15 @@ func TestNewConnectionsSucceedDuringRuleChanges(t *testing.T) {
 				lost <- nil
 			}()
 		}
-		for i := 0; ctx.Err() == nil; i++ {
+		// Even a slow machine makes each kind of change at least twice.
+		for i, end := 0, time.Now().Add(time.Second); i <= 10 || time.Now().Before(end); i++ {
 			s.Endpoints = [][]netip.Addr{addrs(aAddr), addrs(bAddr, cAddr), addrs(cAddr), addrs(aAddr, bAddr, cAddr)}[i%4]
 			w.node.must(w.rules.Apply(t.Context(), traffic.Change{Services: []traffic.Service{s}}))
 			if i%10 == 0 {
 				w.node.must(w.rules.Replace(t.Context(), traffic.Set{Services: []traffic.Service{s}, Tasks: everyTask(w.nodeConfig)}))
 			}
 		}
+		cancel()
 		for range 2 {
 			if err := <-lost; err != nil {
 				t.Error(err)

@@ -388,15 +388,15 @@ func (h *host) refused(network, to string) {
 
 func (h *host) oneRefused(network, to string) {
 	h.t.Helper()
-	start := time.Now()
 	who, _, err := h.whoAnswers(network, to)
 	if err == nil {
 		h.t.Errorf("%s to %s %s: %s answers, want it refused", h.name, network, to, who)
 		return
 	}
 	var slow net.Error
-	if errors.As(err, &slow) && slow.Timeout() || time.Since(start) > 2500*time.Millisecond { // a missing neighbour takes 3 s
-		h.t.Errorf("%s to %s %s: %v after %s, want it refused at once", h.name, network, to, err, time.Since(start))
+	// EHOSTUNREACH means that the kernel has waited 3 s for a missing neighbour.
+	if errors.As(err, &slow) && slow.Timeout() || errors.Is(err, unix.EHOSTUNREACH) {
+		h.t.Errorf("%s to %s %s: %v, want it refused at once", h.name, network, to, err)
 	}
 }
 

@@ -1,6 +1,7 @@
 package wireguard
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"net"
@@ -398,10 +399,16 @@ func TestWireGuardProcessRequestTimeout(t *testing.T) {
 	}
 	defer l.Close()
 	accepted := make(chan net.Conn, 1)
-	go func() { // answers only the first line
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	go func() { // answers only the first line, and ends ctx when the request has arrived
 		c, err := l.Accept()
 		if err == nil {
+			lines := bufio.NewScanner(c)
+			lines.Scan()
 			_, _ = c.Write([]byte(answerLine(nil)))
+			lines.Scan()
+			cancel()
 			accepted <- c
 		}
 	}()
@@ -411,9 +418,7 @@ func TestWireGuardProcessRequestTimeout(t *testing.T) {
 	}
 	defer p.close()
 	defer func() { (<-accepted).Close() }()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-	defer cancel()
-	if _, _, err := p.read(ctx); !errors.Is(err, context.DeadlineExceeded) {
+	if _, _, err := p.read(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}
 	within(t, "the connection is of no use any more", p.lost())

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cuemby/warren/internal/agent/volumes"
@@ -207,49 +208,53 @@ func TestVolumeMoveFailsIfVolumeReplaced(t *testing.T) {
 // The node was disconnected, so the managers have marked its task as lost. But the task still runs,
 // and may change files until it ends.
 func TestVolumeMoveWaitsUntilTasksEnd(t *testing.T) {
-	source, from := newNode(t, "old")
-	source.Use("t1", &warrenv1.Assignment{
-		Spec: &warrenv1.TaskSpec{Container: &warrenv1.ContainerSpec{Mounts: []*warrenv1.Mount{
-			{Type: warrenv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data"},
-		}}},
-		Volumes: map[string]*warrenv1.Volume{"data": volume("v1")},
+	synctest.Test(t, func(t *testing.T) {
+		source, from := newNode(t, "old")
+		source.Use("t1", &warrenv1.Assignment{
+			Spec: &warrenv1.TaskSpec{Container: &warrenv1.ContainerSpec{Mounts: []*warrenv1.Mount{
+				{Type: warrenv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data"},
+			}}},
+			Volumes: map[string]*warrenv1.Volume{"data": volume("v1")},
+		})
+		s := newStream()
+		read := make(chan error, 1)
+		go func() {
+			read <- from.Read(t.Context(), &warrenv1.ReadVolumePurpose{VolumeId: "v1", Moving: true}, s)
+		}()
+		for done := false; !done; { // the first pass
+			done = (<-s.sent).GetDone()
+		}
+		s.received <- &warrenv1.RelayResponse{SendChanges: true, Done: true}
+		select {
+		case <-s.sent:
+			t.Error("the last pass has begun while a task runs")
+		case <-time.After(100 * time.Millisecond):
+		}
+		if err := errors.Join(source.Remove("t1"), <-read); err != nil {
+			t.Error(err)
+		}
 	})
-	s := newStream()
-	read := make(chan error, 1)
-	go func() {
-		read <- from.Read(t.Context(), &warrenv1.ReadVolumePurpose{VolumeId: "v1", Moving: true}, s)
-	}()
-	for done := false; !done; { // the first pass
-		done = (<-s.sent).GetDone()
-	}
-	s.received <- &warrenv1.RelayResponse{SendChanges: true, Done: true}
-	select {
-	case <-s.sent:
-		t.Error("the last pass has begun while a task runs")
-	case <-time.After(100 * time.Millisecond):
-	}
-	if err := errors.Join(source.Remove("t1"), <-read); err != nil {
-		t.Error(err)
-	}
 }
 
 // For the managers, a lost task has ended, so they report that the files belong together.
 func TestVolumeBackupWaitsForLostTasks(t *testing.T) {
-	_, from := newNode(t, "text")
-	lost := make(lostTasks)
-	from.Tasks = lost
-	s := newStream()
-	read := make(chan error, 1)
-	go func() { read <- from.Read(t.Context(), &warrenv1.ReadVolumePurpose{VolumeId: "v1"}, s) }()
-	select {
-	case <-s.sent:
-		t.Error("the backup has begun while a lost task runs")
-	case <-time.After(100 * time.Millisecond):
-	}
-	close(lost)
-	if err := <-read; err != nil {
-		t.Error(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		_, from := newNode(t, "text")
+		lost := make(lostTasks)
+		from.Tasks = lost
+		s := newStream()
+		read := make(chan error, 1)
+		go func() { read <- from.Read(t.Context(), &warrenv1.ReadVolumePurpose{VolumeId: "v1"}, s) }()
+		select {
+		case <-s.sent:
+			t.Error("the backup has begun while a lost task runs")
+		case <-time.After(100 * time.Millisecond):
+		}
+		close(lost)
+		if err := <-read; err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestVolumeMoveSendsLaterChanges(t *testing.T) {
