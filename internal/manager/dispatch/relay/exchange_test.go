@@ -16,6 +16,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
+	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/rpc"
@@ -60,7 +61,8 @@ func (h handler) Relay(ctx context.Context, s warrenv1connect.SessionServiceRela
 // is n1.
 const nodeHeader = "Node"
 
-// serve runs x on a real HTTP/2 server on loopback.
+// serve runs x on a real HTTP/2 server. Its connections are in memory, so that tests can use
+// virtual time.
 func serve(t *testing.T, x *Exchange) warrenv1connect.SessionServiceClient {
 	t.Helper()
 	mux := http.NewServeMux()
@@ -74,11 +76,11 @@ func serve(t *testing.T, x *Exchange) warrenv1connect.SessionServiceClient {
 		mux.ServeHTTP(w, r.WithContext(caller.With(r.Context(), who)))
 	})
 	server := &http.Server{Handler: known, Protocols: &protocols}
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	listener := bufconn.Listen(64 << 10)
+	transport := &http.Transport{
+		Protocols:   &protocols,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return listener.DialContext(ctx) },
 	}
-	transport := &http.Transport{Protocols: &protocols}
 	var running sync.WaitGroup
 	running.Go(func() { _ = server.Serve(listener) })
 	t.Cleanup(func() {
@@ -236,42 +238,44 @@ func TestRelayStreamOfOtherNodeRefused(t *testing.T) {
 }
 
 func TestRelayStreamStopsAgentIfReaderIsSlow(t *testing.T) {
-	_, stream, agent, _ := openStream(t)
-	big := lines(string(make([]byte, 16<<10)))
-	sent := make(chan int)
-	const total = 1024 // 16 MiB
-	go func() {
-		for range total {
-			if agent.Send(big) != nil {
-				break
+	synctest.Test(t, func(t *testing.T) {
+		_, stream, agent, _ := openStream(t)
+		big := lines(string(make([]byte, 16<<10)))
+		sent := make(chan int)
+		const total = 1024 // 16 MiB
+		go func() {
+			for range total {
+				if agent.Send(big) != nil {
+					break
+				}
+				sent <- 1
 			}
-			sent <- 1
+			close(sent)
+		}()
+		// If the agent sends nothing for a while, the only possible reason is that the reader does not
+		// read.
+		var before int
+		for stopped := false; !stopped && before < total; {
+			select {
+			case <-sent:
+				before++
+			case <-time.After(300 * time.Millisecond):
+				stopped = true
+			}
 		}
-		close(sent)
-	}()
-	// If the agent sends nothing for a while, the only possible reason is that the reader does not
-	// read.
-	var before int
-	for stopped := false; !stopped; {
-		select {
-		case <-sent:
-			before++
-		case <-time.After(300 * time.Millisecond):
-			stopped = true
+		if before >= total/4 {
+			t.Fatalf("the agent sent %d KiB although nobody reads", before*16)
 		}
-	}
-	if before >= total/4 {
-		t.Fatalf("the agent sent %d KiB although nobody reads", before*16)
-	}
-	go func() {
-		for range sent {
+		go func() {
+			for range sent {
+			}
+		}()
+		for range total {
+			if _, err := stream.Receive(t.Context()); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}()
-	for range total {
-		if _, err := stream.Receive(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-	}
+	})
 }
 
 func TestOpenRelayStreamTimesOutWithoutAgent(t *testing.T) {
@@ -322,93 +326,97 @@ func TestRelayCallsEndWhenContextCanceled(t *testing.T) {
 }
 
 func TestRelayStreamSendsToAgent(t *testing.T) {
-	_, stream, agent, _ := openStream(t)
-	big := make([]byte, 256<<10)
-	_, _ = rand.Read(big) // cannot be compressed
-	const total = 64      // 16 MiB
-	sent := make(chan error, 1)
-	go func() {
-		for range total {
-			if err := stream.Send(t.Context(), &warrenv1.RelayResponse{Data: big}); err != nil {
-				sent <- err
-				return
+	synctest.Test(t, func(t *testing.T) {
+		_, stream, agent, _ := openStream(t)
+		big := make([]byte, 256<<10)
+		_, _ = rand.Read(big) // cannot be compressed
+		const total = 64      // 16 MiB
+		sent := make(chan error, 1)
+		go func() {
+			for range total {
+				if err := stream.Send(t.Context(), &warrenv1.RelayResponse{Data: big}); err != nil {
+					sent <- err
+					return
+				}
 			}
+			sent <- stream.Send(t.Context(), &warrenv1.RelayResponse{Done: true})
+		}()
+		select {
+		case err := <-sent:
+			t.Fatalf("the manager sent 16 MiB although the agent does not read: %v", err)
+		case <-time.After(300 * time.Millisecond):
 		}
-		sent <- stream.Send(t.Context(), &warrenv1.RelayResponse{Done: true})
-	}()
-	select {
-	case err := <-sent:
-		t.Fatalf("the manager sent 16 MiB although the agent does not read: %v", err)
-	case <-time.After(300 * time.Millisecond):
-	}
-	received := 0
-	for {
-		m, err := agent.Receive()
-		if err != nil {
-			t.Fatal(err)
+		received := 0
+		for {
+			m, err := agent.Receive()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if m.GetDone() {
+				break
+			}
+			received += len(m.GetData())
 		}
-		if m.GetDone() {
-			break
+		if err := <-sent; err != nil || received != total*len(big) {
+			t.Errorf("the agent received %d bytes, %v", received, err)
 		}
-		received += len(m.GetData())
-	}
-	if err := <-sent; err != nil || received != total*len(big) {
-		t.Errorf("the agent received %d bytes, %v", received, err)
-	}
+	})
 }
 
 // The agent's program sends its input back, as cat does, and the user begins to read only when
 // nothing more can be sent. Without the limit, both sides would then wait for each other: see
 // package flowcontrol.
 func TestRelayStreamLargeInBothDirections(t *testing.T) {
-	_, stream, agent, _ := openStream(t)
-	const window = 1 << 20
-	allowed := flowcontrol.NewReceiver(window)
-	if err := agent.Send(&warrenv1.RelayRequest{ReceiveLimit: allowed.Limit(), Data: &warrenv1.RelayRequest_Port{Port: &warrenv1.PortData{}}}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := stream.Receive(t.Context()); err != nil { // now the limit applies
-		t.Fatal(err)
-	}
-	go func() {
-		for {
-			m, err := agent.Receive()
-			if err != nil {
-				return
+	synctest.Test(t, func(t *testing.T) {
+		_, stream, agent, _ := openStream(t)
+		const window = 1 << 20
+		allowed := flowcontrol.NewReceiver(window)
+		if err := agent.Send(&warrenv1.RelayRequest{ReceiveLimit: allowed.Limit(), Data: &warrenv1.RelayRequest_Port{Port: &warrenv1.PortData{}}}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := stream.Receive(t.Context()); err != nil { // now the limit applies
+			t.Fatal(err)
+		}
+		go func() {
+			for {
+				m, err := agent.Receive()
+				if err != nil {
+					return
+				}
+				back := &warrenv1.RelayRequest{ReceiveLimit: allowed.Use(headBytes + proto.Size(m)), Data: &warrenv1.RelayRequest_Port{Port: &warrenv1.PortData{Data: m.GetData()}}}
+				if agent.Send(back) != nil {
+					return
+				}
 			}
-			back := &warrenv1.RelayRequest{ReceiveLimit: allowed.Use(headBytes + proto.Size(m)), Data: &warrenv1.RelayRequest_Port{Port: &warrenv1.PortData{Data: m.GetData()}}}
-			if agent.Send(back) != nil {
-				return
+		}()
+		const total, size = 10 * 32, 32 << 10 // 10 MiB
+		data := make([]byte, size)
+		_, _ = rand.Read(data) // cannot be compressed
+		sent := make(chan struct{}, total)
+		go func() {
+			for range total {
+				if stream.Send(t.Context(), &warrenv1.RelayResponse{Data: data}) != nil {
+					return
+				}
+				sent <- struct{}{}
+			}
+		}()
+		for blocked := false; !blocked; {
+			select {
+			case <-sent:
+			case <-time.After(300 * time.Millisecond):
+				blocked = true
 			}
 		}
-	}()
-	const total, size = 10 * 32, 32 << 10 // 10 MiB
-	data := make([]byte, size)
-	_, _ = rand.Read(data) // cannot be compressed
-	sent := make(chan struct{}, total)
-	go func() {
-		for range total {
-			if stream.Send(t.Context(), &warrenv1.RelayResponse{Data: data}) != nil {
-				return
+		for i := range total {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			m, err := stream.Receive(ctx)
+			cancel()
+			if err != nil || !bytes.Equal(m.GetPort().GetData(), data) {
+				t.Fatalf("message %d of %d: %d bytes, %v", i, total, len(m.GetPort().GetData()), err)
 			}
-			sent <- struct{}{}
 		}
-	}()
-	for blocked := false; !blocked; {
-		select {
-		case <-sent:
-		case <-time.After(300 * time.Millisecond):
-			blocked = true
-		}
-	}
-	for i := range total {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		m, err := stream.Receive(ctx)
-		cancel()
-		if err != nil || !bytes.Equal(m.GetPort().GetData(), data) {
-			t.Fatalf("message %d of %d: %d bytes, %v", i, total, len(m.GetPort().GetData()), err)
-		}
-	}
+	})
 }
 
 func TestRelayStreamSendFailsWithAgentError(t *testing.T) {

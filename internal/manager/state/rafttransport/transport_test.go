@@ -488,21 +488,33 @@ func TestRaftTransportReportsEndedConnections(t *testing.T) {
 }
 
 func TestRefusesOnlyIfNoProgramListens(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	listen := func() net.Listener {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = l.Close() })
+		return l
 	}
-	addr := l.Addr().String()
-	if rafttransport.Refuses(t.Context(), addr) {
+	if rafttransport.Refuses(t.Context(), listen().Addr().String()) {
 		t.Error("a program listens, but does not answer: reported as refused")
 	}
-	time.AfterFunc(10*time.Millisecond, func() { _ = l.Close() }) // like a process that ends
-	if !rafttransport.Refuses(t.Context(), addr) {
-		t.Error("the program has ended: not reported as refused")
+	// Refuses waits only 100 ms, and reports a slower machine as not refusing. So one success is enough.
+	const attempts = 50
+	for range attempts {
+		l := listen()
+		go func() { // like a process that ends while Refuses has a connection
+			if conn, err := l.Accept(); err == nil {
+				_, _ = l.Close(), conn.Close()
+			}
+		}()
+		addr := l.Addr().String()
+		whileEnding := rafttransport.Refuses(t.Context(), addr)
+		if whileEnding && rafttransport.Refuses(t.Context(), addr) { // now no program listens
+			return
+		}
 	}
-	if !rafttransport.Refuses(t.Context(), addr) {
-		t.Error("no program listens: not reported as refused")
-	}
+	t.Errorf("the program has ended: not reported as refused in %d attempts", attempts)
 }
 
 func TestRaftTransportIdentifiesPeerByIDAndAddress(t *testing.T) {

@@ -310,19 +310,14 @@ func TestUnexecutedCallForwardedToNextLeader(t *testing.T) {
 	for name, options := range protocols {
 		for what, first := range map[string]*manager{"gone": gone, "deposed": deposed} {
 			follower.cluster.set(first.leader())
-			answered := make(chan error, 1)
-			go func() {
-				res, err := r.nodes(follower, options...).UpdateNode(t.Context(), updateNode(1000))
-				if err == nil && len(res.GetNode().GetSpec().GetLabels()["a"]) != 1000 {
-					err = errors.New("something of the call was lost")
-				}
-				answered <- err
-			}()
-			timer := time.AfterFunc(50*time.Millisecond, func() { follower.cluster.set(leader.leader()) })
-			if err := <-answered; err != nil {
+			follower.retries.beforeNext(func() { follower.cluster.set(leader.leader()) })
+			res, err := r.nodes(follower, options...).UpdateNode(t.Context(), updateNode(1000))
+			if err == nil && len(res.GetNode().GetSpec().GetLabels()["a"]) != 1000 {
+				err = errors.New("something of the call was lost")
+			}
+			if err != nil {
 				t.Errorf("%s, %s: %v", name, what, err)
 			}
-			timer.Stop()
 		}
 	}
 }
@@ -352,8 +347,7 @@ func TestManagerAnswersWaitingCallOnceElected(t *testing.T) {
 	gone, m := r.manager("m1"), r.manager("m2")
 	gone.kill()
 	m.cluster.set(gone.leader())
-	timer := time.AfterFunc(50*time.Millisecond, func() { elect(m) })
-	defer timer.Stop()
+	m.retries.beforeNext(func() { elect(m) })
 	res, err := r.nodes(m).UpdateNode(t.Context(), updateNode(10))
 	if err != nil || res.GetNode().GetMeta().GetId() != "m2" || len(res.GetNode().GetSpec().GetLabels()["a"]) != 10 {
 		t.Errorf("got %v, %v", res, err)
@@ -750,8 +744,7 @@ func TestLargeCallForwardedAfterElection(t *testing.T) {
 	gone, leader, follower := r.manager("m1"), r.manager("m2"), r.manager("m3")
 	gone.kill()
 	follower.cluster.set(gone.leader())
-	timer := time.AfterFunc(50*time.Millisecond, func() { elect(leader, follower) })
-	defer timer.Stop()
+	follower.retries.beforeNext(func() { elect(leader, follower) })
 	res, err := r.nodes(follower).UpdateNode(t.Context(), updateNode(1<<20))
 	if err != nil || len(res.GetNode().GetSpec().GetLabels()["a"]) != 1<<20 {
 		t.Errorf("got %v", err)

@@ -69,6 +69,27 @@ type manager struct {
 	stop      context.CancelFunc
 	follows   sync.WaitGroup
 	conns     atomic.Int64 // the number of connections that this manager has accepted
+	retries   retryLog
+}
+
+// retryLog is the log of a Forwarder. It discards all records.
+type retryLog struct{ next atomic.Pointer[func()] }
+
+// beforeNext runs f once: when forwarding a call has failed, and before the next attempt.
+func (l *retryLog) beforeNext(f func()) { l.next.Store(&f) }
+
+func (l *retryLog) Enabled(context.Context, slog.Level) bool { return l.next.Load() != nil }
+func (l *retryLog) WithAttrs([]slog.Attr) slog.Handler       { return l }
+func (l *retryLog) WithGroup(string) slog.Handler            { return l }
+
+func (l *retryLog) Handle(_ context.Context, r slog.Record) error {
+	if r.Message != "forwarding a call again" {
+		return nil
+	}
+	if f := l.next.Swap(nil); f != nil {
+		(*f)()
+	}
+	return nil
 }
 
 func (r *testCluster) manager(name string) *manager {
@@ -82,7 +103,7 @@ func (r *testCluster) manager(name string) *manager {
 		holder: pki.NewHolder(r.credentials(warrenv1.Role_ROLE_MANAGER, name)), cluster: newCluster(), served: make(chan struct{}),
 	}
 	// The managers share a busy machine with other tests, so they need longer timeouts.
-	m.forwarder = New(Options{Cluster: m.cluster, Credentials: m.holder, ElectionWait: time.Minute, Logger: slog.New(slog.DiscardHandler)})
+	m.forwarder = New(Options{Cluster: m.cluster, Credentials: m.holder, ElectionWait: time.Minute, Logger: slog.New(&m.retries)})
 	m.forwarder.probes.timeout = time.Minute
 	m.server = &http.Server{
 		Handler: caller.Identify(m.holder, m.forwarder.Handler(m.handler())), TLSConfig: m.holder.ServerConfig(), Protocols: new(http.Protocols),
