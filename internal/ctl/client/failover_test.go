@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"os"
 	"slices"
 	"strings"
@@ -284,6 +285,15 @@ func TestClientFailsQuicklyIfNoManagerReachable(t *testing.T) {
 	}
 }
 
+// onDialFailure returns a context for a call. Whenever the call cannot connect, it runs `failed`.
+func onDialFailure(ctx context.Context, failed func()) context.Context {
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{ConnectDone: func(_, _ string, err error) {
+		if err != nil {
+			failed()
+		}
+	}})
+}
+
 func TestClientWaitsForManagerRestart(t *testing.T) {
 	c := newCluster(t, 0)
 	c.open("127.0.0.2:0") // other servers use 127.0.0.1, so the port stays free during the restart
@@ -294,17 +304,19 @@ func TestClientWaitsForManagerRestart(t *testing.T) {
 	c.proxies[0].Close()
 	// The client does not repeat a write that it has sent. So it must notice first that its connection
 	// is broken.
-	noticing, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	noticing, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	if err := list(noticing, to); err == nil {
+	if err := list(onDialFailure(noticing, cancel), to); err == nil {
 		t.Fatal("got an answer from a manager that has ended")
 	}
-	done := make(chan error, 1)
-	go func() { done <- create(t.Context(), to) }()
-	select {
-	case err := <-done:
-		t.Fatalf("it ended with %v", err)
-	case <-time.After(200 * time.Millisecond):
+	done, refused := make(chan error, 1), make(chan struct{}, 100)
+	go func() { done <- create(onDialFailure(t.Context(), func() { refused <- struct{}{} }), to) }()
+	for range 3 {
+		select {
+		case err := <-done:
+			t.Fatalf("it ended with %v", err)
+		case <-refused:
+		}
 	}
 	c.open(c.proxies[0].Addr)
 	if err := <-done; err != nil {

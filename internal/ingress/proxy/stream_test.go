@@ -269,14 +269,13 @@ func TestRequestsSurviveClosedIdleConnections(t *testing.T) {
 			go func() {
 				defer conn.Close()
 				reader := bufio.NewReader(conn)
-				for last := time.Now(); ; last = time.Now() {
-					r, err := http.ReadRequest(reader)
-					if err != nil || time.Since(last) >= keepAlive {
-						return
-					}
-					_, _ = io.Copy(io.Discard, r.Body)
-					_, _ = io.WriteString(conn, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+				r, err := http.ReadRequest(reader)
+				if err != nil {
+					return
 				}
+				_, _ = io.Copy(io.Discard, r.Body)
+				_, _ = io.WriteString(conn, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+				_, _ = http.ReadRequest(reader) // comes after keepAlive, and gets no answer
 			}()
 		}
 	}()

@@ -2,8 +2,11 @@ package registryhosts
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -104,18 +107,46 @@ func TestCredentialHelperGetsHomeVariable(t *testing.T) {
 	}
 }
 
-func TestCredentialHelperKilledAfterTimeout(t *testing.T) {
-	writeHelper(t, "sleep 60 & wait")
-	config := writeConfig(t, `{"credsStore": "test"}`)
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	began := time.Now()
-	_, _, err := Login(ctx, config, "registry.example")
-	if err == nil || !strings.Contains(err.Error(), "docker-credential-test did not answer in time") {
-		t.Errorf("got %v", err)
+// timeout is a context whose deadline passes when the test closes the channel.
+type timeout chan struct{}
+
+func (c timeout) Deadline() (time.Time, bool) { return time.Time{}, false }
+func (c timeout) Done() <-chan struct{}       { return c }
+func (c timeout) Value(any) any               { return nil }
+
+func (c timeout) Err() error {
+	select {
+	case <-c:
+		return context.DeadlineExceeded
+	default:
+		return nil
 	}
-	if took := time.Since(began); took > 900*time.Millisecond { // after WaitDelay the child would still run
-		t.Errorf("the helper and its child ended after %v", took)
+}
+
+func TestCredentialHelperKilledAfterTimeout(t *testing.T) {
+	// The helper's child keeps a named pipe open for as long as it runs.
+	pipe := filepath.Join(t.TempDir(), "pipe")
+	if err := exec.CommandContext(t.Context(), "mkfifo", pipe).Run(); err != nil {
+		t.Fatal(err)
+	}
+	writeHelper(t, "(sleep 60; echo survived) >'"+pipe+"' & wait")
+	ctx, ended := make(timeout), make(chan error, 1)
+	go func() {
+		child, _ := os.Open(pipe) // waits until the child runs
+		defer child.Close()
+		close(ctx)
+		text, err := io.ReadAll(child)
+		if len(text) > 0 {
+			err = errors.New("it was not killed")
+		}
+		ended <- err
+	}()
+	_, _, err := Login(ctx, writeConfig(t, `{"credsStore": "test"}`), "registry.example")
+	if err == nil || !strings.Contains(err.Error(), "docker-credential-test did not answer in time") {
+		t.Fatalf("got %v", err)
+	}
+	if err := <-ended; err != nil {
+		t.Errorf("the helper's child: %v", err)
 	}
 }
 

@@ -86,19 +86,25 @@ func TestHelloServerStopsWithoutLostRequests(t *testing.T) {
 			stop, done := startServing(t, first, "first")
 			startServing(t, second, "second")
 			rotation := startRotation(front, first.Addr())
-			time.AfterFunc(300*time.Millisecond, func() {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			go func() {
+				defer cancel()
+				rotation.awaitAnswers()
 				rotation.turnTo(second.Addr())
 				stop()
-			})
+				awaitEnd(t, done)
+				rotation.awaitAnswers()
+			}()
 			var output bytes.Buffer
 			url := args[0] + "://" + front.Addr().String() + args[1]
-			if err := load(t.Context(), &output, append([]string{url, "--for", "1s", "--connections", "4"}, args[2:]...)); err != nil {
+			if err := load(ctx, &output, append([]string{url, "--for", "2m", "--connections", "4"}, args[2:]...)); err != nil {
 				t.Error(err)
 			}
 			if !strings.Contains(output.String(), "failed=0") || !strings.Contains(output.String(), "tasks=2") {
 				t.Errorf("load says\n%s", output.String())
 			}
-			awaitEnd(t, done)
+			<-ctx.Done()
 			front.Close()
 			rotation.wait()
 		})
@@ -111,10 +117,12 @@ type rotation struct {
 	mu     sync.Mutex
 	server net.Addr
 	group  sync.WaitGroup
+	// reads receives a value, if somebody waits for one, whenever a server has sent data.
+	reads chan struct{}
 }
 
 func startRotation(front net.Listener, server net.Addr) *rotation {
-	r := &rotation{server: server}
+	r := &rotation{server: server, reads: make(chan struct{})}
 	r.group.Go(func() {
 		for {
 			client, err := front.Accept()
@@ -128,7 +136,7 @@ func startRotation(front net.Listener, server net.Addr) *rotation {
 				client.Close()
 				continue
 			}
-			r.group.Go(func() { splice(client, conn) })
+			r.group.Go(func() { r.splice(client, conn) })
 		}
 	})
 	return r
@@ -144,17 +152,39 @@ func (r *rotation) turnTo(server net.Addr) {
 
 func (r *rotation) wait() { r.group.Wait() }
 
-func splice(a, b net.Conn) {
+// awaitAnswers waits, for at most a minute, until the servers have sent data 200 times. This is much
+// more than the handshakes and one unfinished answer on each connection need.
+func (r *rotation) awaitAnswers() {
+	limit := time.After(time.Minute)
+	for range 200 {
+		select {
+		case <-r.reads:
+		case <-limit:
+			return
+		}
+	}
+}
+
+// Write implements io.Writer for the data that servers send.
+func (r *rotation) Write(data []byte) (int, error) {
+	select {
+	case r.reads <- struct{}{}:
+	default:
+	}
+	return len(data), nil
+}
+
+func (r *rotation) splice(client, server net.Conn) {
 	var both sync.WaitGroup
-	for _, way := range [][2]net.Conn{{a, b}, {b, a}} {
+	for to, from := range map[net.Conn]io.Reader{client: io.TeeReader(server, r), server: client} {
 		both.Go(func() {
-			io.Copy(way[0], way[1])
-			way[0].(*net.TCPConn).CloseWrite()
+			io.Copy(to, from)
+			to.(*net.TCPConn).CloseWrite()
 		})
 	}
 	both.Wait()
-	a.Close()
-	b.Close()
+	client.Close()
+	server.Close()
 }
 
 func TestHelloServerStopsDespiteIdleClient(t *testing.T) {

@@ -274,7 +274,7 @@ type endless struct{ read chan<- struct{} }
 func (e endless) Read(p []byte) (int, error) {
 	select {
 	case e.read <- struct{}{}:
-	case <-time.After(time.Millisecond): // the test no longer counts
+	default: // the test has not received the last notice yet
 	}
 	_, _ = rand.Read(p)
 	return len(p), nil
@@ -283,9 +283,11 @@ func (e endless) Read(p []byte) (int, error) {
 func TestSignalEndsProgramWhileInputBlocked(t *testing.T) {
 	client := serve(t)
 	for program, want := range map[string]int{"sleep": 143, "stuck": failure.Interrupted} {
-		read := make(chan struct{})
+		read := make(chan struct{}, 1)
 		s := &output.Streams{In: endless{read}, Out: output.Stream{Writer: io.Discard}, Err: output.Stream{Writer: io.Discard}}
 		go func() {
+			// Exec reads its input only when it handles signals. Before that, SIGTERM would end the test.
+			<-read
 			for blocked := false; !blocked; { // until the program's node, or the manager, accepts no more
 				select {
 				case <-read:
