@@ -24,6 +24,9 @@ import (
 // this cgroup, all processes of a machine can be found and killed.
 const cgroupBase = "warren-test"
 
+// cgroupPatience is the usual limit of the wait for a busy cgroup.
+const cgroupPatience = 30 * time.Second
+
 // hierarchies returns the folders at which the host's cgroup hierarchies are mounted. The value is
 // true for a hierarchy of cgroup v2.
 func hierarchies() (map[string]bool, error) {
@@ -186,8 +189,8 @@ func killCgroups(name string) error {
 }
 
 // removeCgroups removes the cgroups with this name in all hierarchies. They must contain no
-// processes.
-func removeCgroups(name string) error {
+// processes. patience limits the wait for a cgroup that is still busy.
+func removeCgroups(name string, patience time.Duration) error {
 	roots, err := hierarchies()
 	if err != nil {
 		return err
@@ -208,7 +211,7 @@ func removeCgroups(name string) error {
 			return err
 		}
 		for _, dir := range slices.Backward(dirs) {
-			if err := removeCgroup(dir); err != nil {
+			if err := removeCgroup(dir, patience); err != nil {
 				return err
 			}
 		}
@@ -222,8 +225,8 @@ func removeCgroups(name string) error {
 // removeCgroup removes one cgroup, whose folder is dir. It must retry, because the kernel can keep
 // a cgroup busy for a moment after its last process has ended. cgroup v1 has no event for which
 // removeCgroup could wait.
-func removeCgroup(dir string) error {
-	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+func removeCgroup(dir string, patience time.Duration) error {
+	for deadline := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
 		err := unix.Rmdir(dir)
 		if err == nil || errors.Is(err, fs.ErrNotExist) {
 			return nil

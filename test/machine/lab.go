@@ -120,8 +120,8 @@ func (l *Lab) claimDir() error {
 		return err
 	}
 	defer door.Close()
-	if err := sweep(); err != nil {
-		return fmt.Errorf("remove the remains of an interrupted lab: %w", err)
+	if err := sweep(os.Stderr, cgroupPatience); err != nil {
+		return fmt.Errorf("look for the remains of interrupted labs: %w", err)
 	}
 
 	var random [3]byte
@@ -155,6 +155,34 @@ func makeDiskSpace(dir string) error {
 		return nil
 	}
 	return mount("tmpfs", dir, "tmpfs", 0, "mode=0755")
+}
+
+// Dir returns the lab's folder on the host. Files that the caller puts there are removed with the lab.
+func (l *Lab) Dir() string { return l.dir }
+
+// Network returns the path of the network namespace that contains the lab's bridge and registry. It
+// has routes only to the machines.
+func (l *Lab) Network() string { return l.network }
+
+// CopyPrograms copies these programs from Options.BinDir to the folder bin in [Lab.Dir], and gives
+// the machines that folder instead, so that a later build does not change them. Call it before the
+// first machine boots.
+func (l *Lab) CopyPrograms(names ...string) error {
+	copies := filepath.Join(l.dir, "bin")
+	if err := os.Mkdir(copies, 0o755); err != nil {
+		return err
+	}
+	for _, name := range names {
+		program, err := os.ReadFile(filepath.Join(l.binDir, name))
+		if err != nil {
+			return err
+		}
+		if err := os.WriteFile(filepath.Join(copies, name), program, 0o755); err != nil {
+			return err
+		}
+	}
+	l.binDir = copies
+	return nil
 }
 
 // Registry returns the address of the lab's image registry, as machines see it. The registry uses
@@ -326,7 +354,7 @@ func (l *Lab) Close() error {
 		failed = append(failed, l.registry.stop())
 	}
 	if l.id != "" {
-		failed = append(failed, remove(l.id))
+		failed = append(failed, remove(l.id, cgroupPatience))
 	}
 	if l.lock != nil {
 		failed = append(failed, l.lock.Close())

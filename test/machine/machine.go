@@ -307,7 +307,7 @@ func (m *Machine) cutPower() error {
 	return errors.Join(
 		disconnected,
 		killCgroups(name),
-		removeCgroups(name),
+		removeCgroups(name, cgroupPatience),
 		removeNetwork(networkPath(m.lab.id, m.name)),
 		removeNetwork(m.routerPath()),
 		removeNspawnTraces(m.lab.id+"-"+m.name),
