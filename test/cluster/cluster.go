@@ -88,6 +88,24 @@ func Start(ctx context.Context, registry string, initFlags []string, machines ..
 	return AwaitNodes(ctx, manager, len(machines))
 }
 
+// StartTrio boots the machines m1, m2 and m3, and creates a cluster in which each of them is a
+// manager and a node.
+func StartTrio(ctx context.Context, lab *machine.Lab) error {
+	machines, err := lab.BootAll(ctx, "m1", "m2", "m3")
+	if err != nil {
+		return err
+	}
+	if err := Start(ctx, lab.Registry(), nil, machines...); err != nil {
+		return err
+	}
+	for _, m := range machines[1:] {
+		if err := JoinManager(ctx, m, machines[0]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // StartAgents starts an agent on each of the machines and joins it to the manager's cluster.
 func StartAgents(ctx context.Context, registry string, manager *machine.Machine, machines ...*machine.Machine) error {
 	token, err := JoinToken(ctx, manager, "worker")

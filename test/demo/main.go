@@ -3,8 +3,8 @@
 // Demo shows Warren at work: a cluster of three machines on this computer, a Compose file with a
 // database, and the loss of a machine. It prints commands with their real output. "make demo" runs it.
 //
-// With the flag -keep, a background process keeps the cluster up until somebody runs the demo with
-// the flag -remove. Start reading at the method `tell` in story.go.
+// For "make demo KEEP=1", test/lab/lab.sh starts it with the flag -hold. Start reading at the method
+// `tell` in story.go.
 package main
 
 import (
@@ -17,9 +17,7 @@ import (
 )
 
 func main() {
-	keep := flag.Bool("keep", false, "leave the cluster up")
-	remove := flag.Bool("remove", false, "remove the cluster that was left up")
-	holding := flag.Bool("hold", false, "be the process that holds a cluster left up (internal to -keep)")
+	hold := flag.String("hold", "", "keep the cluster up as a lab with this `name` (for test/lab/lab.sh)")
 	programs := flag.String("bin", "bin", "`directory` with Warren's programs")
 	drawn := flag.String("picture", "", "also draw what is shown, as an SVG, in this `file`")
 	flag.Parse()
@@ -29,12 +27,8 @@ func main() {
 	switch {
 	case *drawn != "":
 		err = draw(ctx, *programs, *drawn)
-	case *remove:
-		err = removeKept(ctx)
-	case *holding:
-		err = hold(ctx, *programs)
-	case *keep:
-		err = showAndKeep(ctx, *programs)
+	case *hold != "":
+		err = showAndHold(ctx, *programs, *hold)
 	default:
 		err = show(ctx, *programs)
 	}

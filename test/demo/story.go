@@ -18,6 +18,7 @@ import (
 
 	"github.com/cuemby/warren/test/cluster"
 	"github.com/cuemby/warren/test/image"
+	"github.com/cuemby/warren/test/lab/holder"
 	"github.com/cuemby/warren/test/machine"
 )
 
@@ -52,19 +53,32 @@ var errInterrupted = errors.New("interrupted: the demo removes its machines and 
 // show runs the whole demo. At the end it removes everything that the demo has created, even after
 // an interruption.
 func show(ctx context.Context, programs string) error {
-	d, err := newDemo(ctx, programs)
+	lab, err := machine.NewLab(ctx, machine.Options{BinDir: programs})
 	if err != nil {
 		return err
 	}
-	return errors.Join(d.tell(ctx), d.lab.Close())
+	return errors.Join(newDemo(lab).tell(ctx), lab.Close())
+}
+
+// showAndHold runs the whole demo, and then keeps its cluster up as a lab with this name.
+func showAndHold(ctx context.Context, programs, name string) error {
+	return holder.Hold(ctx, name, programs, func(ctx context.Context, lab *machine.Lab) error {
+		d := newDemo(lab)
+		if err := d.tell(ctx); err != nil {
+			return err
+		}
+		d.heading("The cluster stays up as a lab")
+		return nil
+	})
 }
 
 // draw runs the whole demo like show, and also writes a picture of two chapters to a file.
 func draw(ctx context.Context, programs, to string) error {
-	d, err := newDemo(ctx, programs)
+	lab, err := machine.NewLab(ctx, machine.Options{BinDir: programs})
 	if err != nil {
 		return err
 	}
+	d := newDemo(lab)
 	var output strings.Builder
 	d.out, d.colour = io.MultiWriter(os.Stdout, &output), true
 	if err := errors.Join(d.tell(ctx), d.lab.Close()); err != nil {
@@ -73,13 +87,9 @@ func draw(ctx context.Context, programs, to string) error {
 	return os.WriteFile(to, []byte(picture(output.String(), deployed, lost)), 0o644)
 }
 
-func newDemo(ctx context.Context, programs string) (*demo, error) {
-	lab, err := machine.NewLab(ctx, machine.Options{BinDir: programs})
-	if err != nil {
-		return nil, err
-	}
+func newDemo(lab *machine.Lab) *demo {
 	colour := term.IsTerminal(int(os.Stdout.Fd())) && os.Getenv("NO_COLOR") == ""
-	return &demo{lab: lab, out: os.Stdout, colour: colour}, nil
+	return &demo{lab: lab, out: os.Stdout, colour: colour}
 }
 
 // tell runs the chapters of the demo one after the other.
@@ -100,30 +110,14 @@ func (d *demo) start(ctx context.Context) error {
 	d.heading("Three test machines form a cluster; each is a manager and a node")
 	started := time.Now()
 	both, starting := errgroup.WithContext(ctx)
-	both.Go(func() error { return d.createCluster(starting) })
+	both.Go(func() error { return cluster.StartTrio(starting, d.lab) })
 	both.Go(func() error { return d.pushImages(starting) })
 	if err := both.Wait(); err != nil {
 		return err
 	}
+	d.m1, d.m2, d.m3 = d.lab.Machine("m1"), d.lab.Machine("m2"), d.lab.Machine("m3")
 	d.remark("booted and joined in %s", rounded(time.Since(started)))
 	return d.on(ctx, d.m2, "warrenctl node ls")
-}
-
-func (d *demo) createCluster(ctx context.Context) error {
-	machines, err := d.lab.BootAll(ctx, "m1", "m2", "m3")
-	if err != nil {
-		return err
-	}
-	d.m1, d.m2, d.m3 = machines[0], machines[1], machines[2]
-	if err := cluster.Start(ctx, d.lab.Registry(), nil, machines...); err != nil {
-		return err
-	}
-	for _, m := range machines[1:] {
-		if err := cluster.JoinManager(ctx, m, d.m1); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func (d *demo) pushImages(ctx context.Context) error {
