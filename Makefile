@@ -61,20 +61,39 @@ $(PAGE)/node_modules: $(PAGE)/package-lock.json
 	@cd $(PAGE) && npm ci --no-audit --no-fund --loglevel=error
 	@touch $@
 
-demo: ## Show a cluster of three machines at work (KEEP=1 leaves it up)
+demo: ## Show a cluster of three machines at work (KEEP=1 leaves it up, as the lab "demo")
 picture: ## Draw docs/demo.svg, the picture in the README, from a run of the demo
-demo picture: SETUP := --machines
-demo picture: PROGRAMS := warren-manager warren-agent warrenctl
-demo picture: demo-setup build
+ifneq ($(KEEP),)
+demo:
+	@./test/lab/lab.sh demo
+endif
+DEMOS := $(if $(KEEP),,demo) picture
+$(DEMOS): SETUP := --machines
+$(DEMOS): PROGRAMS := warren-manager warren-agent warrenctl
+$(DEMOS): demo-setup build
 	@$(COMPILE) -o build/demo ./test/demo
-	@$(call timed,demo,$(SUDO) ./build/demo $(if $(KEEP),-keep) $(if $(filter picture,$@),-picture docs/demo.svg))
+	@$(call timed,demo,$(SUDO) ./build/demo $(if $(filter picture,$@),-picture docs/demo.svg))
 demo-setup: setup
 	@$(call timed,database image,$(SUDO) ./test/image/postgres.sh)
 screenshots: ## Take the pictures of the dashboard in the README, from a run of the end-to-end script "browser"
 	@PICTURES=$(CURDIR)/docs $(MAKE) e2e RUN='^browser$$'
 demo-rm: ## Remove the cluster that "make demo KEEP=1" left up
-	@$(COMPILE) -o build/demo ./test/demo
-	@$(SUDO) ./build/demo -remove
+	@LAB_NAME=demo ./test/lab/lab.sh remove
+
+# RUN and NAME reach the script as they were typed. Make would expand them if it exported them itself.
+ifneq ($(filter lab lab-rm,$(MAKECMDGOALS)),)
+unexport RUN NAME
+endif
+typed = $(if $(filter command,$(origin $(1))),$(value $(1)))
+lab lab-rm: export LAB_NAME := $(call typed,NAME)
+lab: export LAB_RUN := $(call typed,RUN)
+lab: ## Open a shell in the network of a cluster of three machines, which stays up (RUN='command', NAME=)
+	@./test/lab/lab.sh enter
+lab-rm: ## Remove a lab (NAME=)
+	@./test/lab/lab.sh remove
+# lab.sh makes these targets only if the lab is not up.
+holder-lab holder-demo: images build
+	@$(COMPILE) -o build/$(@:holder-%=%) ./test/$(@:holder-%=%)
 
 ##@ Checks
 
@@ -91,12 +110,10 @@ test-kernel: ## Run what needs a kernel of its own (cgroup v2, WireGuard, NFS, C
 # The first test shows that the guests' disks lose unflushed writes, on which the scripts rely.
 test-kernel-mirrors: can-run setup build/next.done bin/gotestsum
 	@[[ '$(RUN)' = mirrors/* ]] || bin/gotestsum --format testname -- -count 1 $(TEST_EXEC) ./test/machine -run TestVirtualMachine -vm
-	@bin/gotestsum --format testname -- -count 1 -timeout 4h $(TEST_EXEC) ./test/e2e -all-mirrors \
+	@bin/gotestsum --format testname -- -count 1 -timeout 4h $(TEST_EXEC) ./test/e2e \
 		-run 'TestMirroredVolumes/$(patsubst mirrors/%,%,$(filter mirrors/%,$(RUN)))'
 
-test-kernel-arm64: SETUP := --arm64
-test-kernel-arm64: setup packaged
-	@$(call timed,arm64 packages,export COMPRESSION=gzip:1; $(call build-packages,arm64,build/packages-arm64))
+test-kernel-arm64: for-arm64
 	@$(COMPILE) -o build/test-kernel ./test/kernel
 	@build/test-kernel -arm64 -packages build/packages-arm64 -dir build/kernel-arm64 -image "$$(./test/kernel/arm64image.sh --path)"
 
