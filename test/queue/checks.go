@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"regexp"
@@ -53,6 +54,12 @@ const (
 	// Without atexit_sleep_ms, every binary with the race detector sleeps a second before it ends.
 	raceCommand = "CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 " + goTest + "$RACE "
 )
+
+// slowWithRace has estimates for the packages that need minutes with the race detector.
+var slowWithRace = map[string]time.Duration{
+	"test/dashboard": 7 * time.Minute, "cmd/warrenctl": 5 * time.Minute, "internal/manager/simulation": 5 * time.Minute,
+	"test/requestcheck": 4 * time.Minute, "test/rights": 3 * time.Minute, "internal/manager": 3 * time.Minute,
+}
 
 // singleChecks returns the checks that are not derived from files.
 func singleChecks() []*check {
@@ -116,7 +123,8 @@ func allChecks(files tree) ([]*check, error) {
 			tested[dir] = true
 			checks = append(checks, &check{
 				name: "race/" + dir, command: raceCommand + "./" + dir, lane: goTests, needs: []string{"for-race"},
-				sources: []string{dir + "/*_test.go"}, covers: []string{dir + "/*", dir + "/testdata"}, estimate: 15 * time.Second,
+				sources: []string{dir + "/*_test.go"}, covers: []string{dir + "/*", dir + "/testdata"},
+				estimate: cmp.Or(slowWithRace[dir], 15*time.Second),
 			})
 		}
 	}
