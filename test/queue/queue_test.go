@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -51,7 +52,7 @@ func TestCommitDecidesOrderWithoutRecord(t *testing.T) {
 	queue, r, first := singleChecks(), record{}, map[string]bool{}
 	r.prepare(queue, nil)
 	for commit := range 200 {
-		sortQueue(queue, r, fmt.Sprint(commit))
+		sortQueue(queue, r, strconv.Itoa(commit))
 		first[queue[0].name] = true
 	}
 	if len(first) != len(queue) {
@@ -66,14 +67,14 @@ func TestRotationKeepsBudgetAndReachesAllChecks(t *testing.T) {
 		var queue []*check
 		for i := range rapid.IntRange(1, 30).Draw(t, "checks") {
 			queue = append(queue, &check{
-				name: fmt.Sprint(i), lane: lane(rapid.IntRange(0, 2).Draw(t, "lane")),
+				name: strconv.Itoa(i), lane: lane(rapid.IntRange(0, 2).Draw(t, "lane")),
 				estimate: time.Duration(rapid.IntRange(1, 25).Draw(t, "minutes")) * time.Minute,
 				needs:    rapid.SampledFrom([][]string{nil, {"for-swarm"}}).Draw(t, "needs"),
 			})
 		}
 		r := record{}
-		for run := range len(queue) {
-			sortQueue(queue, r, fmt.Sprint(run))
+		for run := range queue {
+			sortQueue(queue, r, strconv.Itoa(run))
 			var work time.Duration
 			for _, c := range r.choose(queue, map[string]bool{}, budget) {
 				work += c.estimate / time.Duration(checksAtOnce[c.lane])

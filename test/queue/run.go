@@ -124,7 +124,7 @@ func (r *runner) prepare(ctx context.Context, c *check) (bool, error) {
 			}
 		}
 		if r.results[step.name].failure != nil {
-			return false, nil
+			return false, nil //nolint:nilerr // the report names the failure, and other checks continue
 		}
 	}
 	return true, nil
