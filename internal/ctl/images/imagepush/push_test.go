@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -176,7 +175,7 @@ func TestPushRefusals(t *testing.T) {
 		if err == nil || err.Error() != c.want {
 			t.Errorf("%s %d: got %v, want %s", c.refused, c.status, err, c.want)
 		}
-		if slices.Contains(s.requests, "PATCH") {
+		if isManifest := strings.HasPrefix(c.refused, "PUT"); !isManifest && s.arrived() > 0 {
 			t.Errorf("%s: data was sent", c.refused)
 		}
 	}

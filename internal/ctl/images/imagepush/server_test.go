@@ -24,7 +24,6 @@ type server struct {
 	mu       sync.Mutex
 	uploads  map[string]*partial // by the digest that was expected
 	received int64               // bytes of all uploads
-	requests []string
 	// breaks is the number of requests whose connection breaks after `cut` bytes of a blob.
 	breaks int
 	cut    int64
@@ -48,7 +47,6 @@ func newServer(t *testing.T) *server {
 // ServeHTTP implements http.Handler.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
-	s.requests = append(s.requests, r.Method+" "+r.URL.Path)
 	expected := r.URL.Query().Get("expect")
 	known, cut := s.uploads[expected], int64(0)
 	if r.Method == http.MethodPatch && s.breaks > 0 && r.ContentLength > s.cut {
