@@ -29,5 +29,5 @@ inputs:
       - warren.v1.SystemService
       - warren.v1.TaskService
       - warren.v1.VolumeService
-    # The managers check requests, so the page needs no validation rules.
-    exclude_types: [buf.validate]
+    # The managers check requests, so the page needs neither validation rules nor data formats.
+    exclude_types: [buf.validate, warren.v1.added, warren.v1.value_added]

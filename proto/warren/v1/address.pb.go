@@ -1066,13 +1066,13 @@ var File_warren_v1_address_proto protoreflect.FileDescriptor
 
 const file_warren_v1_address_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/address.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/meta.proto\"j\n" +
-	"\x0fFloatingAddress\x12#\n" +
-	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x122\n" +
-	"\x04spec\x18\x02 \x01(\v2\x1e.warren.v1.FloatingAddressSpecR\x04spec\"m\n" +
-	"\x13FloatingAddressSpec\x12#\n" +
-	"\aaddress\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18@R\aaddress\x121\n" +
-	"\vconstraints\x18\x02 \x03(\tB\x0f\xbaH\f\x92\x01\t\x10@\"\x05r\x03\x18\x80\bR\vconstraints\"\xb8\x02\n" +
+	"\x17warren/v1/address.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/meta.proto\x1a\x15warren/v1/since.proto\"z\n" +
+	"\x0fFloatingAddress\x12+\n" +
+	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaB\x06ҥ\x19\x02\b\x04R\x04meta\x12:\n" +
+	"\x04spec\x18\x02 \x01(\v2\x1e.warren.v1.FloatingAddressSpecB\x06ҥ\x19\x02\b\x04R\x04spec\"y\n" +
+	"\x13FloatingAddressSpec\x12)\n" +
+	"\aaddress\x18\x01 \x01(\tB\x0f\xbaH\x06r\x04\x10\x01\x18@ҥ\x19\x02\b\x04R\aaddress\x127\n" +
+	"\vconstraints\x18\x02 \x03(\tB\x15\xbaH\f\x92\x01\t\x10@\"\x05r\x03\x18\x80\bҥ\x19\x02\b\x04R\vconstraints\"\xb8\x02\n" +
 	"\fAddressEntry\x124\n" +
 	"\aaddress\x18\x01 \x01(\v2\x1a.warren.v1.FloatingAddressR\aaddress\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\x12\x1b\n" +
@@ -1087,52 +1087,52 @@ const file_warren_v1_address_proto_rawDesc = "" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1a\n" +
 	"\bhostname\x18\x02 \x01(\tR\bhostname\x12\x12\n" +
 	"\x04link\x18\x03 \x01(\tR\x04link\x12\x18\n" +
-	"\aproblem\x18\x04 \x01(\tR\aproblem\"e\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\"w\n" +
 	"\n" +
-	"NodeSubnet\x12\x1b\n" +
-	"\x04link\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18@R\x04link\x12\x1f\n" +
-	"\x06prefix\x18\x02 \x01(\tB\a\xbaH\x04r\x02\x18@R\x06prefix\x12\x19\n" +
-	"\x03mac\x18\x03 \x01(\tB\a\xbaH\x04r\x02\x18@R\x03mac\"\xb1\x03\n" +
-	"\rAddressReport\x12!\n" +
-	"\aaddress\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18@R\aaddress\x12$\n" +
-	"\tholder_id\x18\x02 \x01(\tB\a\xbaH\x04r\x02\x18@R\bholderId\x12\x12\n" +
-	"\x04term\x18\x03 \x01(\x04R\x04term\x120\n" +
-	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1e\n" +
-	"\x05error\x18\x05 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\x05error\x12\x1d\n" +
+	"NodeSubnet\x12!\n" +
+	"\x04link\x18\x01 \x01(\tB\r\xbaH\x04r\x02\x18@ҥ\x19\x02\b\x04R\x04link\x12%\n" +
+	"\x06prefix\x18\x02 \x01(\tB\r\xbaH\x04r\x02\x18@ҥ\x19\x02\b\x04R\x06prefix\x12\x1f\n" +
+	"\x03mac\x18\x03 \x01(\tB\r\xbaH\x04r\x02\x18@ҥ\x19\x02\b\x04R\x03mac\"\xfd\x03\n" +
+	"\rAddressReport\x12'\n" +
+	"\aaddress\x18\x01 \x01(\tB\r\xbaH\x04r\x02\x18@ҥ\x19\x02\b\x04R\aaddress\x12*\n" +
+	"\tholder_id\x18\x02 \x01(\tB\r\xbaH\x04r\x02\x18@ҥ\x19\x02\b\x04R\bholderId\x12\x1a\n" +
+	"\x04term\x18\x03 \x01(\x04B\x06ҥ\x19\x02\b\x04R\x04term\x128\n" +
+	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\x05since\x12$\n" +
+	"\x05error\x18\x05 \x01(\tB\x0e\xbaH\x05r\x03\x18\x80\bҥ\x19\x02\b\x04R\x05error\x12%\n" +
 	"\n" +
-	"no_overlay\x18\x06 \x01(\bR\tnoOverlay\x12\x16\n" +
-	"\x06routes\x18\a \x01(\bR\x06routes\x12\"\n" +
-	"\aunheard\x18\b \x03(\tB\b\xbaH\x05\x92\x01\x02\x10@R\aunheard\x12#\n" +
-	"\bstranger\x18\t \x01(\tB\a\xbaH\x04r\x02\x18@R\bstranger\x12'\n" +
+	"no_overlay\x18\x06 \x01(\bB\x06ҥ\x19\x02\b\x04R\tnoOverlay\x12\x1e\n" +
+	"\x06routes\x18\a \x01(\bB\x06ҥ\x19\x02\b\x04R\x06routes\x12(\n" +
+	"\aunheard\x18\b \x03(\tB\x0e\xbaH\x05\x92\x01\x02\x10@ҥ\x19\x02\b\x04R\aunheard\x12)\n" +
+	"\bstranger\x18\t \x01(\tB\r\xbaH\x04r\x02\x18@ҥ\x19\x02\b\x04R\bstranger\x12-\n" +
 	"\n" +
 	"hook_error\x18\n" +
-	" \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\thookError\x12H\n" +
-	"\x12hook_failing_since\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x10hookFailingSince\"e\n" +
-	"\x11AddAddressRequest\x12:\n" +
-	"\x04spec\x18\x01 \x01(\v2\x1e.warren.v1.FloatingAddressSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"C\n" +
+	" \x01(\tB\x0e\xbaH\x05r\x03\x18\x80\bҥ\x19\x02\b\x04R\thookError\x12P\n" +
+	"\x12hook_failing_since\x18\v \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\x10hookFailingSince\"\x89\x01\n" +
+	"\x11AddAddressRequest\x12V\n" +
+	"\x04spec\x18\x01 \x01(\v2\x1e.warren.v1.FloatingAddressSpecB\"\xbaH\x03\xc8\x01\x01ҥ\x19\x18\b\x04\x10\x01\x1a\x12floating addressesR\x04spec\x12\x1c\n" +
+	"\x05force\x18\x02 \x01(\bB\x06ҥ\x19\x02\b\x04R\x05force\"C\n" +
 	"\x12AddAddressResponse\x12-\n" +
 	"\x05entry\x18\x01 \x01(\v2\x17.warren.v1.AddressEntryR\x05entry\"\x16\n" +
 	"\x14ListAddressesRequest\"N\n" +
 	"\x15ListAddressesResponse\x125\n" +
-	"\taddresses\x18\x01 \x03(\v2\x17.warren.v1.AddressEntryR\taddresses\"8\n" +
-	"\x11GetAddressRequest\x12#\n" +
-	"\aaddress\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18@R\aaddress\"C\n" +
+	"\taddresses\x18\x01 \x03(\v2\x17.warren.v1.AddressEntryR\taddresses\">\n" +
+	"\x11GetAddressRequest\x12)\n" +
+	"\aaddress\x18\x01 \x01(\tB\x0f\xbaH\x06r\x04\x10\x01\x18@ҥ\x19\x02\b\x04R\aaddress\"C\n" +
 	"\x12GetAddressResponse\x12-\n" +
-	"\x05entry\x18\x01 \x01(\v2\x17.warren.v1.AddressEntryR\x05entry\"l\n" +
-	"\x14UpdateAddressRequest\x12:\n" +
-	"\x04spec\x18\x01 \x01(\v2\x1e.warren.v1.FloatingAddressSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"M\n" +
+	"\x05entry\x18\x01 \x01(\v2\x17.warren.v1.AddressEntryR\x05entry\"z\n" +
+	"\x14UpdateAddressRequest\x12@\n" +
+	"\x04spec\x18\x01 \x01(\v2\x1e.warren.v1.FloatingAddressSpecB\f\xbaH\x03\xc8\x01\x01ҥ\x19\x02\b\x04R\x04spec\x12 \n" +
+	"\aversion\x18\x02 \x01(\x04B\x06ҥ\x19\x02\b\x04R\aversion\"M\n" +
 	"\x15UpdateAddressResponse\x124\n" +
-	"\aaddress\x18\x01 \x01(\v2\x1a.warren.v1.FloatingAddressR\aaddress\"W\n" +
-	"\x12MoveAddressRequest\x12#\n" +
-	"\aaddress\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18@R\aaddress\x12\x1c\n" +
-	"\x04node\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x04node\"D\n" +
+	"\aaddress\x18\x01 \x01(\v2\x1a.warren.v1.FloatingAddressR\aaddress\"c\n" +
+	"\x12MoveAddressRequest\x12)\n" +
+	"\aaddress\x18\x01 \x01(\tB\x0f\xbaH\x06r\x04\x10\x01\x18@ҥ\x19\x02\b\x04R\aaddress\x12\"\n" +
+	"\x04node\x18\x02 \x01(\tB\x0e\xbaH\x05r\x03\x18\x80\x02ҥ\x19\x02\b\x04R\x04node\"D\n" +
 	"\x13MoveAddressResponse\x12-\n" +
-	"\x05entry\x18\x01 \x01(\v2\x17.warren.v1.AddressEntryR\x05entry\"Q\n" +
-	"\x14DeleteAddressRequest\x12#\n" +
-	"\aaddress\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18@R\aaddress\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"M\n" +
+	"\x05entry\x18\x01 \x01(\v2\x17.warren.v1.AddressEntryR\x05entry\"_\n" +
+	"\x14DeleteAddressRequest\x12)\n" +
+	"\aaddress\x18\x01 \x01(\tB\x0f\xbaH\x06r\x04\x10\x01\x18@ҥ\x19\x02\b\x04R\aaddress\x12\x1c\n" +
+	"\x05force\x18\x02 \x01(\bB\x06ҥ\x19\x02\b\x04R\x05force\"M\n" +
 	"\x15DeleteAddressResponse\x124\n" +
 	"\aaddress\x18\x01 \x01(\v2\x1a.warren.v1.FloatingAddressR\aaddress2\xb8\x04\n" +
 	"\x0eAddressService\x12T\n" +
@@ -1231,6 +1231,7 @@ func file_warren_v1_address_proto_init() {
 	file_warren_v1_access_proto_init()
 	file_warren_v1_condition_proto_init()
 	file_warren_v1_meta_proto_init()
+	file_warren_v1_since_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1231,24 +1231,24 @@ var File_warren_v1_alert_proto protoreflect.FileDescriptor
 
 const file_warren_v1_alert_proto_rawDesc = "" +
 	"\n" +
-	"\x15warren/v1/alert.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/condition.proto\x1a\x15warren/v1/event.proto\"\x13\n" +
+	"\x15warren/v1/alert.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/condition.proto\x1a\x15warren/v1/event.proto\x1a\x15warren/v1/since.proto\"\x13\n" +
 	"\x11ListAlertsRequest\"{\n" +
 	"\x12ListAlertsResponse\x12(\n" +
 	"\x06alerts\x18\x01 \x03(\v2\x10.warren.v1.AlertR\x06alerts\x12;\n" +
-	"\treceivers\x18\x02 \x03(\v2\x1d.warren.v1.AlertReceiverEntryR\treceivers\"}\n" +
-	"\x1aCreateAlertReceiverRequest\x12<\n" +
-	"\breceiver\x18\x01 \x01(\v2\x18.warren.v1.AlertReceiverB\x06\xbaH\x03\xc8\x01\x01R\breceiver\x12!\n" +
-	"\x05value\x18\x02 \x01(\fB\v\xbaH\x05z\x03\x18\x80@\x80\x01\x01R\x05value\"S\n" +
+	"\treceivers\x18\x02 \x03(\v2\x1d.warren.v1.AlertReceiverEntryR\treceivers\"\x89\x01\n" +
+	"\x1aCreateAlertReceiverRequest\x12B\n" +
+	"\breceiver\x18\x01 \x01(\v2\x18.warren.v1.AlertReceiverB\f\xbaH\x03\xc8\x01\x01ҥ\x19\x02\b\x04R\breceiver\x12'\n" +
+	"\x05value\x18\x02 \x01(\fB\x11\xbaH\x05z\x03\x18\x80@ҥ\x19\x02\b\x04\x80\x01\x01R\x05value\"S\n" +
 	"\x1bCreateAlertReceiverResponse\x124\n" +
-	"\breceiver\x18\x01 \x01(\v2\x18.warren.v1.AlertReceiverR\breceiver\"c\n" +
-	"\x1aUpdateAlertReceiverRequest\x12\x1d\n" +
-	"\x04name\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18?R\x04name\x12\x1b\n" +
-	"\x06paused\x18\x02 \x01(\bH\x00R\x06paused\x88\x01\x01B\t\n" +
+	"\breceiver\x18\x01 \x01(\v2\x18.warren.v1.AlertReceiverR\breceiver\"q\n" +
+	"\x1aUpdateAlertReceiverRequest\x12#\n" +
+	"\x04name\x18\x01 \x01(\tB\x0f\xbaH\x06r\x04\x10\x01\x18?ҥ\x19\x02\b\x04R\x04name\x12#\n" +
+	"\x06paused\x18\x02 \x01(\bB\x06ҥ\x19\x02\b\x04H\x00R\x06paused\x88\x01\x01B\t\n" +
 	"\a_paused\"S\n" +
 	"\x1bUpdateAlertReceiverResponse\x124\n" +
-	"\breceiver\x18\x01 \x01(\v2\x18.warren.v1.AlertReceiverR\breceiver\";\n" +
-	"\x1aDeleteAlertReceiverRequest\x12\x1d\n" +
-	"\x04name\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18?R\x04name\"W\n" +
+	"\breceiver\x18\x01 \x01(\v2\x18.warren.v1.AlertReceiverR\breceiver\"A\n" +
+	"\x1aDeleteAlertReceiverRequest\x12#\n" +
+	"\x04name\x18\x01 \x01(\tB\x0f\xbaH\x06r\x04\x10\x01\x18?ҥ\x19\x02\b\x04R\x04name\"W\n" +
 	"\x1bDeleteAlertReceiverResponse\x12\x1a\n" +
 	"\bservices\x18\x01 \x03(\tR\bservices\x12\x1c\n" +
 	"\tschedules\x18\x02 \x03(\tR\tschedules\"1\n" +
@@ -1264,7 +1264,7 @@ const file_warren_v1_alert_proto_rawDesc = "" +
 	"\x05email\x18\x04 \x01(\v2\x15.warren.v1.AlertEmailR\x05email\x12\x1d\n" +
 	"\n" +
 	"only_named\x18\x05 \x01(\bR\tonlyNamed\x12\x16\n" +
-	"\x06paused\x18\x06 \x01(\bR\x06paused\"\xd8\x01\n" +
+	"\x06paused\x18\x06 \x01(\bR\x06paused\"\x81\x02\n" +
 	"\n" +
 	"AlertEmail\x12\x1a\n" +
 	"\x02to\x18\x01 \x01(\tB\n" +
@@ -1273,9 +1273,10 @@ const file_warren_v1_alert_proto_rawDesc = "" +
 	"\xbaH\ar\x05\x10\x03\x18\x80\x02R\x04from\x12\"\n" +
 	"\x06server\x18\x03 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x03\x18\x85\x02R\x06server\x12\x1c\n" +
-	"\x04user\x18\x04 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x04user\x12.\n" +
-	"\x03tls\x18\x05 \x01(\x0e2\x12.warren.v1.SmtpTlsB\b\xbaH\x05\x82\x01\x02\x10\x01R\x03tls\x12\x1c\n" +
-	"\x04helo\x18\x06 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04helo\"\x9a\x01\n" +
+	"\x04user\x18\x04 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x04user\x12B\n" +
+	"\x03tls\x18\x05 \x01(\x0e2\x12.warren.v1.SmtpTlsB\x1c\xbaH\x05\x82\x01\x02\x10\x01ҥ\x19\x10\b\x04\x10\x01\x1a\n" +
+	"--smtp-tlsR\x03tls\x121\n" +
+	"\x04helo\x18\x06 \x01(\tB\x1d\xbaH\x05r\x03\x18\xfd\x01ҥ\x19\x11\b\x04\x10\x01\x1a\v--smtp-heloR\x04helo\"\x9a\x01\n" +
 	"\x12AlertReceiverEntry\x124\n" +
 	"\breceiver\x18\x01 \x01(\v2\x18.warren.v1.AlertReceiverR\breceiver\x124\n" +
 	"\bdelivery\x18\x02 \x01(\v2\x18.warren.v1.AlertDeliveryR\bdelivery\x12\x18\n" +
@@ -1286,7 +1287,7 @@ const file_warren_v1_alert_proto_rawDesc = "" +
 	"\n" +
 	"deliveries\x18\x02 \x03(\v2\x18.warren.v1.AlertDeliveryR\n" +
 	"deliveries\x12\x1c\n" +
-	"\treceivers\x18\x03 \x03(\tR\treceivers\"\xeb\x05\n" +
+	"\treceivers\x18\x03 \x03(\tR\treceivers\"\xb1\x06\n" +
 	"\x05Alert\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
 	"\x06object\x18\x02 \x01(\x0e2\x16.warren.v1.EventObjectR\x06object\x12\x1b\n" +
@@ -1302,21 +1303,21 @@ const file_warren_v1_alert_proto_rawDesc = "" +
 	" \x01(\tR\x06remedy\x12\x18\n" +
 	"\acommand\x18\r \x01(\tR\acommand\x12\x18\n" +
 	"\aremoved\x18\v \x01(\bR\aremoved\x12\x1c\n" +
-	"\treceivers\x18\f \x03(\tR\treceivers\x12/\n" +
-	"\x05state\x18\x0e \x01(\x0e2\x19.warren.v1.ConditionStateR\x05state\x125\n" +
-	"\baffected\x18\x0f \x03(\v2\x19.warren.v1.AffectedObjectR\baffected\x12%\n" +
-	"\x0eaffected_count\x18\x10 \x01(\rR\raffectedCount\x12\x1a\n" +
-	"\binformed\x18\x11 \x03(\tR\binformed\x12\x16\n" +
-	"\x06paused\x18\x12 \x03(\tR\x06paused\x12;\n" +
-	"\vhappened_at\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"happenedAt\x12\x1a\n" +
-	"\bincident\x18\x14 \x01(\tR\bincident\"\xeb\x01\n" +
+	"\treceivers\x18\f \x03(\tR\treceivers\x129\n" +
+	"\x05state\x18\x0e \x01(\x0e2\x19.warren.v1.ConditionStateB\bҥ\x19\x04\b\x04\x10\x03R\x05state\x12?\n" +
+	"\baffected\x18\x0f \x03(\v2\x19.warren.v1.AffectedObjectB\bҥ\x19\x04\b\x04\x10\x03R\baffected\x12/\n" +
+	"\x0eaffected_count\x18\x10 \x01(\rB\bҥ\x19\x04\b\x04\x10\x03R\raffectedCount\x12$\n" +
+	"\binformed\x18\x11 \x03(\tB\bҥ\x19\x04\b\x04\x10\x03R\binformed\x12 \n" +
+	"\x06paused\x18\x12 \x03(\tB\bҥ\x19\x04\b\x04\x10\x03R\x06paused\x12E\n" +
+	"\vhappened_at\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampB\bҥ\x19\x04\b\x04\x10\x03R\n" +
+	"happenedAt\x12$\n" +
+	"\bincident\x18\x14 \x01(\tB\bҥ\x19\x04\b\x04\x10\x01R\bincident\"\xf5\x01\n" +
 	"\rAlertDelivery\x12\x1a\n" +
 	"\breceiver\x18\x01 \x01(\tR\breceiver\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12?\n" +
-	"\rfailing_since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\ffailingSince\x12;\n" +
-	"\vaccepted_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"\rfailing_since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\ffailingSince\x12E\n" +
+	"\vaccepted_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampB\bҥ\x19\x04\b\x04\x10\x03R\n" +
 	"acceptedAt*\xb0\x01\n" +
 	"\tAlertKind\x12\x1a\n" +
 	"\x16ALERT_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
@@ -1325,12 +1326,12 @@ const file_warren_v1_alert_proto_rawDesc = "" +
 	"\x10ALERT_KIND_TEAMS\x10\x03\x12\x13\n" +
 	"\x0fALERT_KIND_NTFY\x10\x04\x12\x18\n" +
 	"\x14ALERT_KIND_PAGERDUTY\x10\x05\x12\x14\n" +
-	"\x10ALERT_KIND_EMAIL\x10\x06*d\n" +
-	"\aSmtpTls\x12\x18\n" +
-	"\x14SMTP_TLS_UNSPECIFIED\x10\x00\x12\x15\n" +
-	"\x11SMTP_TLS_STARTTLS\x10\x01\x12\x15\n" +
-	"\x11SMTP_TLS_IMPLICIT\x10\x02\x12\x11\n" +
-	"\rSMTP_TLS_NONE\x10\x032\x8d\x04\n" +
+	"\x10ALERT_KIND_EMAIL\x10\x06*\x84\x01\n" +
+	"\aSmtpTls\x12 \n" +
+	"\x14SMTP_TLS_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x12\x1d\n" +
+	"\x11SMTP_TLS_STARTTLS\x10\x01\x1a\x06ڥ\x19\x02\b\x04\x12\x1d\n" +
+	"\x11SMTP_TLS_IMPLICIT\x10\x02\x1a\x06ڥ\x19\x02\b\x04\x12\x19\n" +
+	"\rSMTP_TLS_NONE\x10\x03\x1a\x06ڥ\x19\x02\b\x042\x8d\x04\n" +
 	"\fAlertService\x12W\n" +
 	"\n" +
 	"ListAlerts\x12\x1c.warren.v1.ListAlertsRequest\x1a\x1d.warren.v1.ListAlertsResponse\"\fʥ\x19\x05\n" +
@@ -1430,6 +1431,7 @@ func file_warren_v1_alert_proto_init() {
 	file_warren_v1_access_proto_init()
 	file_warren_v1_condition_proto_init()
 	file_warren_v1_event_proto_init()
+	file_warren_v1_since_proto_init()
 	file_warren_v1_alert_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

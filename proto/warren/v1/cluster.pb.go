@@ -1874,7 +1874,7 @@ var File_warren_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/cluster.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x15warren/v1/alert.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x14warren/v1/risk.proto\x1a\x15warren/v1/route.proto\"\x9a\x02\n" +
+	"\x17warren/v1/cluster.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x15warren/v1/alert.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x14warren/v1/risk.proto\x1a\x15warren/v1/route.proto\x1a\x15warren/v1/since.proto\"\x9a\x02\n" +
 	"\aCluster\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12*\n" +
 	"\x04spec\x18\x02 \x01(\v2\x16.warren.v1.ClusterSpecR\x04spec\x12\x16\n" +
@@ -1890,7 +1890,7 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x03 \x01(\x04R\n" +
-	"generation\"\xe2\v\n" +
+	"generation\"\x84\r\n" +
 	"\vClusterSpec\x12B\n" +
 	"\x04name\x18\x01 \x01(\tB.\xbaH+\xd8\x01\x01r&2$^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$R\x04name\x12[\n" +
 	"\x12heartbeat_interval\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x11\xbaH\x0e\xaa\x01\v\"\x02\b<2\x05\x10\x80\xc2\xd7/R\x11heartbeatInterval\x12N\n" +
@@ -1906,45 +1906,44 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\x11forbid_privileged\x18\n" +
 	" \x01(\bR\x10forbidPrivileged\x12+\n" +
 	"\x04acme\x18\v \x01(\v2\x17.warren.v1.AcmeSettingsR\x04acme\x12:\n" +
-	"\x0ftrusted_proxies\x18\f \x03(\tB\x11\xbaH\x0e\x92\x01\v\x10\x80\b\"\x06r\x04\x10\x01\x18@R\x0etrustedProxies\x12.\n" +
-	"\x13reserve_host_access\x18\r \x01(\bR\x11reserveHostAccess\x12]\n" +
-	"\fstack_quotas\x18\x0e \x03(\v2'.warren.v1.ClusterSpec.StackQuotasEntryB\x11\xbaH\x0e\x9a\x01\v\x10\xe8\a\"\x06r\x04\x10\x01\x18?R\vstackQuotas\x120\n" +
+	"\x0ftrusted_proxies\x18\f \x03(\tB\x11\xbaH\x0e\x92\x01\v\x10\x80\b\"\x06r\x04\x10\x01\x18@R\x0etrustedProxies\x12U\n" +
+	"\x13reserve_host_access\x18\r \x01(\bB%ҥ\x19!\b\x03\x10\x01\x1a\x1bhost access only for adminsR\x11reserveHostAccess\x12w\n" +
+	"\fstack_quotas\x18\x0e \x03(\v2'.warren.v1.ClusterSpec.StackQuotasEntryB+\xbaH\x0e\x9a\x01\v\x10\xe8\a\"\x06r\x04\x10\x01\x18?ҥ\x19\x16\b\x03\x10\x01\x1a\x10quotas of stacksR\vstackQuotas\x120\n" +
 	"\x14refuse_expired_nodes\x18\x0f \x01(\bR\x12refuseExpiredNodes\x12:\n" +
-	"\x06alerts\x18\x10 \x03(\v2\x18.warren.v1.AlertReceiverB\b\xbaH\x05\x92\x01\x02\x102R\x06alerts\x12:\n" +
-	"\tdashboard\x18\x11 \x01(\v2\x1c.warren.v1.DashboardSettingsR\tdashboard\x12*\n" +
+	"\x06alerts\x18\x10 \x03(\v2\x18.warren.v1.AlertReceiverB\b\xbaH\x05\x92\x01\x02\x102R\x06alerts\x12^\n" +
+	"\tdashboard\x18\x11 \x01(\v2\x1c.warren.v1.DashboardSettingsB\"ҥ\x19\x1e\b\x03\x10\x01\x1a\x18the dashboard for a teamR\tdashboard\x12*\n" +
 	"\x11image_space_bytes\x18\x12 \x01(\x04R\x0fimageSpaceBytes\x12,\n" +
-	"\x12only_used_services\x18\x13 \x01(\bR\x10onlyUsedServices\x124\n" +
-	"\bpackages\x18\x14 \x01(\v2\x18.warren.v1.PackageSourceR\bpackages\x120\n" +
-	"\vtrusted_cas\x18\x15 \x03(\tB\x0f\xbaH\f\x92\x01\t\x10\x14\"\x05r\x03\x18\x80@R\n" +
-	"trustedCas\x12B\n" +
-	"\vrebalancing\x18\x16 \x01(\x0e2\x16.warren.v1.RebalancingB\b\xbaH\x05\x82\x01\x02\x10\x01R\vrebalancing\x12(\n" +
+	"\x12only_used_services\x18\x13 \x01(\bR\x10onlyUsedServices\x12>\n" +
+	"\bpackages\x18\x14 \x01(\v2\x18.warren.v1.PackageSourceB\bҥ\x19\x04\b\x04\x10\x03R\bpackages\x12F\n" +
+	"\vtrusted_cas\x18\x15 \x03(\tB%\xbaH\f\x92\x01\t\x10\x14\"\x05r\x03\x18\x80@ҥ\x19\x12\b\x04\x10\x01\x1a\f--trusted-caR\n" +
+	"trustedCas\x12J\n" +
+	"\vrebalancing\x18\x16 \x01(\x0e2\x16.warren.v1.RebalancingB\x10\xbaH\x05\x82\x01\x02\x10\x01ҥ\x19\x04\b\x04\x10\x03R\vrebalancing\x12=\n" +
 	"\n" +
-	"error_page\x18\x17 \x01(\tB\t\xbaH\x06r\x04(\x80\x80\bR\terrorPage\x1aU\n" +
+	"error_page\x18\x17 \x01(\tB\x1e\xbaH\x06r\x04(\x80\x80\bҥ\x19\x11\b\x04\x10\x01\x1a\verror pagesR\terrorPage\x1aU\n" +
 	"\x10StackQuotasEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
 	"\x05value\x18\x02 \x01(\v2\x15.warren.v1.StackQuotaR\x05value:\x028\x01B\x0f\n" +
-	"\r_task_history\"\xda\x02\n" +
-	"\rPackageSource\x122\n" +
-	"\x06folder\x18\x01 \x01(\v2\x18.warren.v1.PackageFolderH\x00R\x06folder\x12>\n" +
+	"\r_task_history\"\xf6\x02\n" +
+	"\rPackageSource\x12:\n" +
+	"\x06folder\x18\x01 \x01(\v2\x18.warren.v1.PackageFolderB\x06ҥ\x19\x02\b\x04H\x00R\x06folder\x12F\n" +
 	"\n" +
-	"repository\x18\x02 \x01(\v2\x1c.warren.v1.PackageRepositoryH\x00R\n" +
-	"repository\x12#\n" +
-	"\arelease\x18\x03 \x01(\bB\a\xbaH\x04j\x02\b\x01H\x00R\arelease\x12b\n" +
-	"\vssh_targets\x18\x04 \x03(\v2(.warren.v1.PackageSource.SshTargetsEntryB\x17\xbaH\x14\x9a\x01\x11\x10\x90N\"\x05r\x03\x18\xfd\x01*\x05r\x03\x18\x80\x04R\n" +
+	"repository\x18\x02 \x01(\v2\x1c.warren.v1.PackageRepositoryB\x06ҥ\x19\x02\b\x04H\x00R\n" +
+	"repository\x12)\n" +
+	"\arelease\x18\x03 \x01(\bB\r\xbaH\x04j\x02\b\x01ҥ\x19\x02\b\x04H\x00R\arelease\x12h\n" +
+	"\vssh_targets\x18\x04 \x03(\v2(.warren.v1.PackageSource.SshTargetsEntryB\x1d\xbaH\x14\x9a\x01\x11\x10\x90N\"\x05r\x03\x18\xfd\x01*\x05r\x03\x18\x80\x04ҥ\x19\x02\b\x04R\n" +
 	"sshTargets\x1a=\n" +
 	"\x0fSshTargetsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\r\n" +
-	"\x04kind\x12\x05\xbaH\x02\b\x01\"k\n" +
-	"\rPackageFolder\x12\x1e\n" +
-	"\x04path\x18\x01 \x01(\tB\n" +
-	"\xbaH\ar\x05\x10\x01\x18\x80 R\x04path\x12$\n" +
-	"\bcomputer\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\bcomputer\x12\x14\n" +
-	"\x05owner\x18\x03 \x01(\rR\x05owner\"\xa1\x01\n" +
-	"\x11PackageRepository\x12H\n" +
-	"\x03url\x18\x01 \x01(\tB6\xbaH3r1\x18\x80\x102,^[a-z][a-z0-9+.-]*://[^@/?#\\s]*(/[^?#\\s]*)?$R\x03url\x12+\n" +
-	"\x03key\x18\x02 \x01(\tB\x19\xbaH\x16r\x14\x10\x01\x18\x80\x80\x04\xba\x01\vPRIVATE KEYR\x03key\x12\x15\n" +
-	"\x06in_use\x18\x03 \x01(\bR\x05inUse\"\xd0\x02\n" +
+	"\x04kind\x12\x05\xbaH\x02\b\x01\"\x7f\n" +
+	"\rPackageFolder\x12$\n" +
+	"\x04path\x18\x01 \x01(\tB\x10\xbaH\ar\x05\x10\x01\x18\x80 ҥ\x19\x02\b\x04R\x04path\x12*\n" +
+	"\bcomputer\x18\x02 \x01(\tB\x0e\xbaH\x05r\x03\x18\xfd\x01ҥ\x19\x02\b\x04R\bcomputer\x12\x1c\n" +
+	"\x05owner\x18\x03 \x01(\rB\x06ҥ\x19\x02\b\x04R\x05owner\"\xb5\x01\n" +
+	"\x11PackageRepository\x12N\n" +
+	"\x03url\x18\x01 \x01(\tB<\xbaH3r1\x18\x80\x102,^[a-z][a-z0-9+.-]*://[^@/?#\\s]*(/[^?#\\s]*)?$ҥ\x19\x02\b\x04R\x03url\x121\n" +
+	"\x03key\x18\x02 \x01(\tB\x1f\xbaH\x16r\x14\x10\x01\x18\x80\x80\x04\xba\x01\vPRIVATE KEYҥ\x19\x02\b\x04R\x03key\x12\x1d\n" +
+	"\x06in_use\x18\x03 \x01(\bB\x06ҥ\x19\x02\b\x04R\x05inUse\"\xd0\x02\n" +
 	"\x11DashboardSettings\x12\x1c\n" +
 	"\x04host\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04host\x12 \n" +
 	"\x06issuer\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\x06issuer\x12%\n" +
@@ -1954,14 +1953,14 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"RolesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12%\n" +
-	"\x05value\x18\x02 \x01(\x0e2\x0f.warren.v1.RoleR\x05value:\x028\x01\"\xd0\x01\n" +
+	"\x05value\x18\x02 \x01(\x0e2\x0f.warren.v1.RoleR\x05value:\x028\x01\"\x99\x02\n" +
 	"\n" +
 	"StackQuota\x12$\n" +
 	"\tnano_cpus\x18\x01 \x01(\x03B\a\xbaH\x04\"\x02(\x00R\bnanoCpus\x12*\n" +
 	"\fmemory_bytes\x18\x02 \x01(\x03B\a\xbaH\x04\"\x02(\x00R\vmemoryBytes\x12\x14\n" +
-	"\x05tasks\x18\x03 \x01(\rR\x05tasks\x12*\n" +
-	"\x11image_space_bytes\x18\x04 \x01(\x04R\x0fimageSpaceBytes\x12.\n" +
-	"\x0emirrored_bytes\x18\x05 \x01(\x03B\a\xbaH\x04\"\x02(\x00R\rmirroredBytes\"\x9c\x01\n" +
+	"\x05tasks\x18\x03 \x01(\rR\x05tasks\x12N\n" +
+	"\x11image_space_bytes\x18\x04 \x01(\x04B\"ҥ\x19\x1e\b\x04\x10\x01\x1a\x18quotas for pushed imagesR\x0fimageSpaceBytes\x12S\n" +
+	"\x0emirrored_bytes\x18\x05 \x01(\x03B,\xbaH\x04\"\x02(\x00ҥ\x19!\b\x04\x10\x01\x1a\x1bquotas for mirrored volumesR\rmirroredBytes\"\x9c\x01\n" +
 	"\x12InitClusterRequest\x12*\n" +
 	"\x04spec\x18\x01 \x01(\v2\x16.warren.v1.ClusterSpecR\x04spec\x12/\n" +
 	"\x0eadvertise_addr\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\radvertiseAddr\x12)\n" +
@@ -2001,13 +2000,13 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\tcondition\x18\t \x01(\v2\x14.warren.v1.ConditionR\tcondition\x12*\n" +
 	"\x04disk\x18\n" +
 	" \x01(\v2\x16.warren.v1.ManagerDiskR\x04disk\x12\x18\n" +
-	"\awitness\x18\v \x01(\bR\awitness\"\xc8\x01\n" +
-	"\vManagerDisk\x121\n" +
-	"\x05state\x18\x01 \x01(\x0e2\x1b.warren.v1.ManagerDiskStateR\x05state\x12\x1c\n" +
-	"\x04path\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80 R\x04path\x12\x16\n" +
-	"\x06inodes\x18\x03 \x01(\bR\x06inodes\x12\x1e\n" +
-	"\x05error\x18\x04 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\x05error\x120\n" +
-	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\xce\x01\n" +
+	"\awitness\x18\v \x01(\bR\awitness\"\xec\x01\n" +
+	"\vManagerDisk\x129\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x1b.warren.v1.ManagerDiskStateB\x06ҥ\x19\x02\b\x04R\x05state\x12\"\n" +
+	"\x04path\x18\x02 \x01(\tB\x0e\xbaH\x05r\x03\x18\x80 ҥ\x19\x02\b\x04R\x04path\x12\x1e\n" +
+	"\x06inodes\x18\x03 \x01(\bB\x06ҥ\x19\x02\b\x04R\x06inodes\x12$\n" +
+	"\x05error\x18\x04 \x01(\tB\x0e\xbaH\x05r\x03\x18\x80\bҥ\x19\x02\b\x04R\x05error\x128\n" +
+	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\x05since\"\xce\x01\n" +
 	"\x14UpdateClusterRequest\x122\n" +
 	"\x04spec\x18\x01 \x01(\v2\x16.warren.v1.ClusterSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12-\n" +
@@ -2027,21 +2026,21 @@ const file_warren_v1_cluster_proto_rawDesc = "" +
 	"\x06format\x18\x06 \x01(\rR\x06format\"\x16\n" +
 	"\x14BackupClusterRequest\"-\n" +
 	"\x15BackupClusterResponse\x12\x14\n" +
-	"\x05piece\x18\x01 \x01(\fR\x05piece*S\n" +
-	"\vRebalancing\x12\x1b\n" +
-	"\x17REBALANCING_UNSPECIFIED\x10\x00\x12\x12\n" +
-	"\x0eREBALANCING_ON\x10\x01\x12\x13\n" +
-	"\x0fREBALANCING_OFF\x10\x02*o\n" +
+	"\x05piece\x18\x01 \x01(\fR\x05piece*\x84\x01\n" +
+	"\vRebalancing\x12#\n" +
+	"\x17REBALANCING_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x123\n" +
+	"\x0eREBALANCING_ON\x10\x01\x1a\x1fڥ\x19\x1b\b\x04\x10\x01\x1a\x15automatic rebalancing\x12\x1b\n" +
+	"\x0fREBALANCING_OFF\x10\x02\x1a\x06ڥ\x19\x02\b\x04*o\n" +
 	"\x0eSecretsOnNodes\x12 \n" +
 	"\x1cSECRETS_ON_NODES_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17SECRETS_ON_NODES_MEMORY\x10\x01\x12\x1e\n" +
-	"\x1aSECRETS_ON_NODES_ENCRYPTED\x10\x02*\xb3\x01\n" +
-	"\x10ManagerDiskState\x12\"\n" +
-	"\x1eMANAGER_DISK_STATE_UNSPECIFIED\x10\x00\x12\x1a\n" +
-	"\x16MANAGER_DISK_STATE_LOW\x10\x01\x12\x1b\n" +
-	"\x17MANAGER_DISK_STATE_FULL\x10\x02\x12\"\n" +
-	"\x1eMANAGER_DISK_STATE_RESERVE_LOW\x10\x03\x12\x1e\n" +
-	"\x1aMANAGER_DISK_STATE_FAILING\x10\x042\xc5\x04\n" +
+	"\x1aSECRETS_ON_NODES_ENCRYPTED\x10\x02*\xdb\x01\n" +
+	"\x10ManagerDiskState\x12*\n" +
+	"\x1eMANAGER_DISK_STATE_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x12\"\n" +
+	"\x16MANAGER_DISK_STATE_LOW\x10\x01\x1a\x06ڥ\x19\x02\b\x04\x12#\n" +
+	"\x17MANAGER_DISK_STATE_FULL\x10\x02\x1a\x06ڥ\x19\x02\b\x04\x12*\n" +
+	"\x1eMANAGER_DISK_STATE_RESERVE_LOW\x10\x03\x1a\x06ڥ\x19\x02\b\x04\x12&\n" +
+	"\x1aMANAGER_DISK_STATE_FAILING\x10\x04\x1a\x06ڥ\x19\x02\b\x042\xc5\x04\n" +
 	"\x0eClusterService\x12]\n" +
 	"\vInitCluster\x12\x1d.warren.v1.InitClusterRequest\x1a\x1e.warren.v1.InitClusterResponse\"\x0fʥ\x19\v\n" +
 	"\x01\x03\x10\x01\x18\x01 \x01(\x01\x12W\n" +
@@ -2176,6 +2175,7 @@ func file_warren_v1_cluster_proto_init() {
 	file_warren_v1_network_proto_init()
 	file_warren_v1_risk_proto_init()
 	file_warren_v1_route_proto_init()
+	file_warren_v1_since_proto_init()
 	file_warren_v1_cluster_proto_msgTypes[2].OneofWrappers = []any{}
 	file_warren_v1_cluster_proto_msgTypes[3].OneofWrappers = []any{
 		(*PackageSource_Folder)(nil),

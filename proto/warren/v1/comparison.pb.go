@@ -553,57 +553,57 @@ var File_warren_v1_comparison_proto protoreflect.FileDescriptor
 
 const file_warren_v1_comparison_proto_rawDesc = "" +
 	"\n" +
-	"\x1awarren/v1/comparison.proto\x12\twarren.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdd\x02\n" +
-	"\x11RequestComparison\x124\n" +
-	"\arollout\x18\x01 \x01(\v2\x1a.warren.v1.ComparedRolloutR\arollout\x123\n" +
-	"\averdict\x18\x02 \x01(\x0e2\x19.warren.v1.RequestVerdictR\averdict\x12!\n" +
-	"\fnew_requests\x18\x03 \x01(\x04R\vnewRequests\x12\x1d\n" +
+	"\x1awarren/v1/comparison.proto\x12\twarren.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15warren/v1/since.proto\"\x9d\x03\n" +
+	"\x11RequestComparison\x12<\n" +
+	"\arollout\x18\x01 \x01(\v2\x1a.warren.v1.ComparedRolloutB\x06ҥ\x19\x02\b\x04R\arollout\x12;\n" +
+	"\averdict\x18\x02 \x01(\x0e2\x19.warren.v1.RequestVerdictB\x06ҥ\x19\x02\b\x04R\averdict\x12)\n" +
+	"\fnew_requests\x18\x03 \x01(\x04B\x06ҥ\x19\x02\b\x04R\vnewRequests\x12%\n" +
 	"\n" +
-	"new_failed\x18\x04 \x01(\x04R\tnewFailed\x12!\n" +
-	"\fold_requests\x18\x05 \x01(\x04R\voldRequests\x12\x1d\n" +
+	"new_failed\x18\x04 \x01(\x04B\x06ҥ\x19\x02\b\x04R\tnewFailed\x12)\n" +
+	"\fold_requests\x18\x05 \x01(\x04B\x06ҥ\x19\x02\b\x04R\voldRequests\x12%\n" +
 	"\n" +
-	"old_failed\x18\x06 \x01(\x04R\toldFailed\x12\x18\n" +
-	"\aearlier\x18\a \x01(\bR\aearlier\x12?\n" +
-	"\rsuspect_since\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\fsuspectSince\"\x8a\x01\n" +
-	"\x0fComparedRollout\x12\x12\n" +
-	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x0e\n" +
-	"\x02to\x18\x02 \x01(\x04R\x02to\x129\n" +
+	"old_failed\x18\x06 \x01(\x04B\x06ҥ\x19\x02\b\x04R\toldFailed\x12 \n" +
+	"\aearlier\x18\a \x01(\bB\x06ҥ\x19\x02\b\x04R\aearlier\x12G\n" +
+	"\rsuspect_since\x18\b \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\fsuspectSince\"\xaa\x01\n" +
+	"\x0fComparedRollout\x12\x1a\n" +
+	"\x04from\x18\x01 \x01(\x04B\x06ҥ\x19\x02\b\x04R\x04from\x12\x16\n" +
+	"\x02to\x18\x02 \x01(\x04B\x06ҥ\x19\x02\b\x04R\x02to\x12A\n" +
 	"\n" +
-	"started_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\x12\x18\n" +
-	"\aresumes\x18\x04 \x01(\x04R\aresumes\"\x96\x02\n" +
-	"\rRequestCounts\x12\x1d\n" +
+	"started_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\tstartedAt\x12 \n" +
+	"\aresumes\x18\x04 \x01(\x04B\x06ҥ\x19\x02\b\x04R\aresumes\"\xc6\x02\n" +
+	"\rRequestCounts\x12%\n" +
 	"\n" +
-	"service_id\x18\x01 \x01(\tR\tserviceId\x124\n" +
-	"\arollout\x18\x02 \x01(\v2\x1a.warren.v1.ComparedRolloutR\arollout\x12\x18\n" +
-	"\aprocess\x18\x03 \x01(\x06R\aprocess\x122\n" +
-	"\aperiods\x18\x04 \x03(\v2\x18.warren.v1.RequestPeriodR\aperiods\x121\n" +
-	"\aearlier\x18\x05 \x01(\v2\x17.warren.v1.RequestTallyR\aearlier\x12/\n" +
-	"\x06latest\x18\x06 \x01(\v2\x17.warren.v1.RequestTallyR\x06latest\"{\n" +
-	"\rRequestPeriod\x12\x14\n" +
-	"\x05share\x18\x01 \x01(\rR\x05share\x12)\n" +
-	"\x03new\x18\x02 \x01(\v2\x17.warren.v1.RequestTallyR\x03new\x12)\n" +
-	"\x03old\x18\x03 \x01(\v2\x17.warren.v1.RequestTallyR\x03old\"\xee\x01\n" +
-	"\fRequestTally\x12\x1a\n" +
-	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
-	"\x06failed\x18\x02 \x01(\x04R\x06failed\x12\x14\n" +
-	"\x05young\x18\x03 \x01(\x04R\x05young\x12\x18\n" +
-	"\aexcused\x18\x04 \x01(\x04R\aexcused\x12>\n" +
-	"\aclients\x18\x05 \x03(\v2$.warren.v1.RequestTally.ClientsEntryR\aclients\x1a:\n" +
+	"service_id\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x04R\tserviceId\x12<\n" +
+	"\arollout\x18\x02 \x01(\v2\x1a.warren.v1.ComparedRolloutB\x06ҥ\x19\x02\b\x04R\arollout\x12 \n" +
+	"\aprocess\x18\x03 \x01(\x06B\x06ҥ\x19\x02\b\x04R\aprocess\x12:\n" +
+	"\aperiods\x18\x04 \x03(\v2\x18.warren.v1.RequestPeriodB\x06ҥ\x19\x02\b\x04R\aperiods\x129\n" +
+	"\aearlier\x18\x05 \x01(\v2\x17.warren.v1.RequestTallyB\x06ҥ\x19\x02\b\x04R\aearlier\x127\n" +
+	"\x06latest\x18\x06 \x01(\v2\x17.warren.v1.RequestTallyB\x06ҥ\x19\x02\b\x04R\x06latest\"\x93\x01\n" +
+	"\rRequestPeriod\x12\x1c\n" +
+	"\x05share\x18\x01 \x01(\rB\x06ҥ\x19\x02\b\x04R\x05share\x121\n" +
+	"\x03new\x18\x02 \x01(\v2\x17.warren.v1.RequestTallyB\x06ҥ\x19\x02\b\x04R\x03new\x121\n" +
+	"\x03old\x18\x03 \x01(\v2\x17.warren.v1.RequestTallyB\x06ҥ\x19\x02\b\x04R\x03old\"\x96\x02\n" +
+	"\fRequestTally\x12\"\n" +
+	"\brequests\x18\x01 \x01(\x04B\x06ҥ\x19\x02\b\x04R\brequests\x12\x1e\n" +
+	"\x06failed\x18\x02 \x01(\x04B\x06ҥ\x19\x02\b\x04R\x06failed\x12\x1c\n" +
+	"\x05young\x18\x03 \x01(\x04B\x06ҥ\x19\x02\b\x04R\x05young\x12 \n" +
+	"\aexcused\x18\x04 \x01(\x04B\x06ҥ\x19\x02\b\x04R\aexcused\x12F\n" +
+	"\aclients\x18\x05 \x03(\v2$.warren.v1.RequestTally.ClientsEntryB\x06ҥ\x19\x02\b\x04R\aclients\x1a:\n" +
 	"\fClientsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01*Z\n" +
-	"\fRequestCheck\x12\x1d\n" +
-	"\x19REQUEST_CHECK_UNSPECIFIED\x10\x00\x12\x14\n" +
-	"\x10REQUEST_CHECK_ON\x10\x01\x12\x15\n" +
-	"\x11REQUEST_CHECK_OFF\x10\x02*\xe7\x01\n" +
-	"\x0eRequestVerdict\x12\x1f\n" +
-	"\x1bREQUEST_VERDICT_UNSPECIFIED\x10\x00\x12\x1b\n" +
-	"\x17REQUEST_VERDICT_TOO_FEW\x10\x01\x12\x1d\n" +
-	"\x19REQUEST_VERDICT_NOT_WORSE\x10\x02\x12\x1b\n" +
-	"\x17REQUEST_VERDICT_SUSPECT\x10\x03\x12\x19\n" +
-	"\x15REQUEST_VERDICT_WORSE\x10\x04\x12\x1f\n" +
-	"\x1bREQUEST_VERDICT_FEW_CLIENTS\x10\x05\x12\x1f\n" +
-	"\x1bREQUEST_VERDICT_OLD_FAILING\x10\x06B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01*\x8f\x01\n" +
+	"\fRequestCheck\x12%\n" +
+	"\x19REQUEST_CHECK_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x129\n" +
+	"\x10REQUEST_CHECK_ON\x10\x01\x1a#ڥ\x19\x1f\b\x04\x10\x01\x1a\x19--update-request-check on\x12\x1d\n" +
+	"\x11REQUEST_CHECK_OFF\x10\x02\x1a\x06ڥ\x19\x02\b\x04*\x9f\x02\n" +
+	"\x0eRequestVerdict\x12'\n" +
+	"\x1bREQUEST_VERDICT_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x12#\n" +
+	"\x17REQUEST_VERDICT_TOO_FEW\x10\x01\x1a\x06ڥ\x19\x02\b\x04\x12%\n" +
+	"\x19REQUEST_VERDICT_NOT_WORSE\x10\x02\x1a\x06ڥ\x19\x02\b\x04\x12#\n" +
+	"\x17REQUEST_VERDICT_SUSPECT\x10\x03\x1a\x06ڥ\x19\x02\b\x04\x12!\n" +
+	"\x15REQUEST_VERDICT_WORSE\x10\x04\x1a\x06ڥ\x19\x02\b\x04\x12'\n" +
+	"\x1bREQUEST_VERDICT_FEW_CLIENTS\x10\x05\x1a\x06ڥ\x19\x02\b\x04\x12'\n" +
+	"\x1bREQUEST_VERDICT_OLD_FAILING\x10\x06\x1a\x06ڥ\x19\x02\b\x04B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
 
 var (
 	file_warren_v1_comparison_proto_rawDescOnce sync.Once
@@ -654,6 +654,7 @@ func file_warren_v1_comparison_proto_init() {
 	if File_warren_v1_comparison_proto != nil {
 		return
 	}
+	file_warren_v1_since_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -263,7 +263,7 @@ var File_warren_v1_condition_proto protoreflect.FileDescriptor
 
 const file_warren_v1_condition_proto_rawDesc = "" +
 	"\n" +
-	"\x19warren/v1/condition.proto\x12\twarren.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15warren/v1/event.proto\"\xd3\x02\n" +
+	"\x19warren/v1/condition.proto\x12\twarren.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15warren/v1/event.proto\x1a\x15warren/v1/since.proto\"\xd3\x02\n" +
 	"\tCondition\x12/\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x19.warren.v1.ConditionStateR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
@@ -273,19 +273,19 @@ const file_warren_v1_condition_proto_rawDesc = "" +
 	"\x0eaffected_count\x18\x06 \x01(\rR\raffectedCount\x12;\n" +
 	"\vvalid_until\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"validUntil\x12\x18\n" +
-	"\astopped\x18\b \x01(\bR\astopped\"\x85\x01\n" +
-	"\x0eAffectedObject\x12.\n" +
-	"\x06object\x18\x01 \x01(\x0e2\x16.warren.v1.EventObjectR\x06object\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\x12/\n" +
-	"\x05state\x18\x03 \x01(\x0e2\x19.warren.v1.ConditionStateR\x05state*\xdf\x01\n" +
-	"\x0eConditionState\x12\x1f\n" +
-	"\x1bCONDITION_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
-	"\x17CONDITION_STATE_WORKING\x10\x01\x12\x1c\n" +
-	"\x18CONDITION_STATE_CHANGING\x10\x02\x12\x1c\n" +
-	"\x18CONDITION_STATE_DEGRADED\x10\x03\x12\x18\n" +
-	"\x14CONDITION_STATE_DOWN\x10\x04\x12\x1d\n" +
-	"\x19CONDITION_STATE_COMPLETED\x10\x05\x12\x1a\n" +
-	"\x16CONDITION_STATE_FAILED\x10\x06B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
+	"\astopped\x18\b \x01(\bR\astopped\"\x9d\x01\n" +
+	"\x0eAffectedObject\x126\n" +
+	"\x06object\x18\x01 \x01(\x0e2\x16.warren.v1.EventObjectB\x06ҥ\x19\x02\b\x04R\x06object\x12\x1a\n" +
+	"\x04name\x18\x02 \x01(\tB\x06ҥ\x19\x02\b\x04R\x04name\x127\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x19.warren.v1.ConditionStateB\x06ҥ\x19\x02\b\x04R\x05state*\x97\x02\n" +
+	"\x0eConditionState\x12'\n" +
+	"\x1bCONDITION_STATE_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x12#\n" +
+	"\x17CONDITION_STATE_WORKING\x10\x01\x1a\x06ڥ\x19\x02\b\x04\x12$\n" +
+	"\x18CONDITION_STATE_CHANGING\x10\x02\x1a\x06ڥ\x19\x02\b\x04\x12$\n" +
+	"\x18CONDITION_STATE_DEGRADED\x10\x03\x1a\x06ڥ\x19\x02\b\x04\x12 \n" +
+	"\x14CONDITION_STATE_DOWN\x10\x04\x1a\x06ڥ\x19\x02\b\x04\x12%\n" +
+	"\x19CONDITION_STATE_COMPLETED\x10\x05\x1a\x06ڥ\x19\x02\b\x04\x12\"\n" +
+	"\x16CONDITION_STATE_FAILED\x10\x06\x1a\x06ڥ\x19\x02\b\x04B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
 
 var (
 	file_warren_v1_condition_proto_rawDescOnce sync.Once
@@ -328,6 +328,7 @@ func file_warren_v1_condition_proto_init() {
 		return
 	}
 	file_warren_v1_event_proto_init()
+	file_warren_v1_since_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -614,7 +614,7 @@ var File_warren_v1_event_proto protoreflect.FileDescriptor
 
 const file_warren_v1_event_proto_rawDesc = "" +
 	"\n" +
-	"\x15warren/v1/event.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\"\x9f\x03\n" +
+	"\x15warren/v1/event.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x15warren/v1/since.proto\"\x9f\x03\n" +
 	"\x05Event\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12.\n" +
@@ -652,7 +652,7 @@ const file_warren_v1_event_proto_rawDesc = "" +
 	"\n" +
 	"oom_killed\x18\x03 \x01(\bR\toomKilled\x129\n" +
 	"\n" +
-	"started_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\"\xb1\x03\n" +
+	"started_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\"\xbb\x03\n" +
 	"\x12WatchEventsRequest\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
 	"\aobjects\x18\x02 \x03(\x0e2\x16.warren.v1.EventObjectR\aobjects\x12\x1b\n" +
@@ -663,12 +663,12 @@ const file_warren_v1_event_proto_rawDesc = "" +
 	"\x05tasks\x18\a \x03(\tB\x11\xbaH\x0e\x92\x01\v\x10d\"\ar\x05\x10\x01\x18\x80\x02R\x05tasks\x12!\n" +
 	"\x02by\x18\b \x03(\tB\x11\xbaH\x0e\x92\x01\v\x10d\"\ar\x05\x10\x01\x18\x80\x02R\x02by\x12*\n" +
 	"\aactions\x18\t \x03(\tB\x10\xbaH\r\x92\x01\n" +
-	"\x10d\"\x06r\x04\x10\x01\x18@R\aactions\x12\x18\n" +
+	"\x10d\"\x06r\x04\x10\x01\x18@R\aactions\x12\"\n" +
 	"\adetails\x18\n" +
-	" \x01(\bR\adetails\"\x86\x01\n" +
+	" \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\adetails\"\x86\x01\n" +
 	"\x13WatchEventsResponse\x12(\n" +
 	"\x06events\x18\x01 \x03(\v2\x10.warren.v1.EventR\x06events\x12E\n" +
-	"\x10remembered_since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x0frememberedSince*\x88\x03\n" +
+	"\x10remembered_since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x0frememberedSince*\x92\x03\n" +
 	"\vEventObject\x12\x1c\n" +
 	"\x18EVENT_OBJECT_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14EVENT_OBJECT_CLUSTER\x10\x01\x12\x15\n" +
@@ -684,8 +684,8 @@ const file_warren_v1_event_proto_rawDesc = "" +
 	"\x12\x16\n" +
 	"\x12EVENT_OBJECT_STACK\x10\v\x12\x19\n" +
 	"\x15EVENT_OBJECT_SCHEDULE\x10\f\x12\x16\n" +
-	"\x12EVENT_OBJECT_IMAGE\x10\r\x12\x18\n" +
-	"\x14EVENT_OBJECT_ADDRESS\x10\x0e2i\n" +
+	"\x12EVENT_OBJECT_IMAGE\x10\r\x12\"\n" +
+	"\x14EVENT_OBJECT_ADDRESS\x10\x0e\x1a\bڥ\x19\x04\b\x04\x10\x032i\n" +
 	"\fEventService\x12Y\n" +
 	"\vWatchEvents\x12\x1d.warren.v1.WatchEventsRequest\x1a\x1e.warren.v1.WatchEventsResponse\"\tʥ\x19\x05\n" +
 	"\x03\x01\x02\x030\x01B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
@@ -745,6 +745,7 @@ func file_warren_v1_event_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_since_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

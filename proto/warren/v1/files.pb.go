@@ -346,7 +346,7 @@ var File_warren_v1_files_proto protoreflect.FileDescriptor
 
 const file_warren_v1_files_proto_rawDesc = "" +
 	"\n" +
-	"\x15warren/v1/files.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\"\xaf\x02\n" +
+	"\x15warren/v1/files.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x15warren/v1/since.proto\"\xaf\x02\n" +
 	"\vPackedFiles\x12\x14\n" +
 	"\x05stack\x18\x01 \x01(\tR\x05stack\x12\x1b\n" +
 	"\x06sha256\x18\x02 \x01(\fB\x03\x80\x01\x01R\x06sha256\x12\x1d\n" +
@@ -360,11 +360,10 @@ const file_warren_v1_files_proto_rawDesc = "" +
 	"blobDigest\x12&\n" +
 	"\x0fblob_size_bytes\x18\t \x01(\x04R\rblobSizeBytes\x12\x15\n" +
 	"\x03key\x18\n" +
-	" \x01(\tB\x03\x80\x01\x01R\x03key\"O\n" +
-	"\vFilesDigest\x12\x1c\n" +
-	"\x04path\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\x80 R\x04path\x12\"\n" +
-	"\x06sha256\x18\x02 \x01(\fB\n" +
-	"\xbaH\x04z\x02h \x80\x01\x01R\x06sha256\"\xb1\x02\n" +
+	" \x01(\tB\x03\x80\x01\x01R\x03key\"[\n" +
+	"\vFilesDigest\x12\"\n" +
+	"\x04path\x18\x01 \x01(\tB\x0e\xbaH\x05r\x03\x18\x80 ҥ\x19\x02\b\x04R\x04path\x12(\n" +
+	"\x06sha256\x18\x02 \x01(\fB\x10\xbaH\x04z\x02h ҥ\x19\x02\b\x04\x80\x01\x01R\x06sha256\"\xb1\x02\n" +
 	"\tFilesPlan\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -413,6 +412,7 @@ func file_warren_v1_files_proto_init() {
 	if File_warren_v1_files_proto != nil {
 		return
 	}
+	file_warren_v1_since_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

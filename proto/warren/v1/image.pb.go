@@ -1738,7 +1738,7 @@ var File_warren_v1_image_proto protoreflect.FileDescriptor
 
 const file_warren_v1_image_proto_rawDesc = "" +
 	"\n" +
-	"\x15warren/v1/image.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\"\x87\x03\n" +
+	"\x15warren/v1/image.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x15warren/v1/since.proto\"\x91\x03\n" +
 	"\x05Image\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x1d\n" +
@@ -1753,8 +1753,8 @@ const file_warren_v1_image_proto_rawDesc = "" +
 	"\x05stack\x18\t \x01(\tR\x05stack\x12\x1f\n" +
 	"\vattached_to\x18\n" +
 	" \x01(\tR\n" +
-	"attachedTo\x12,\n" +
-	"\tpushed_as\x18\v \x01(\x0e2\x0f.warren.v1.RoleR\bpushedAs\"L\n" +
+	"attachedTo\x126\n" +
+	"\tpushed_as\x18\v \x01(\x0e2\x0f.warren.v1.RoleB\bҥ\x19\x04\b\x04\x10\x03R\bpushedAs\"L\n" +
 	"\tImageBlob\x12 \n" +
 	"\x06digest\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x06digest\x12\x1d\n" +
 	"\n" +
@@ -2030,6 +2030,7 @@ func file_warren_v1_image_proto_init() {
 	file_warren_v1_meta_proto_init()
 	file_warren_v1_secret_proto_init()
 	file_warren_v1_service_proto_init()
+	file_warren_v1_since_proto_init()
 	file_warren_v1_image_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

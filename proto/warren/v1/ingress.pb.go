@@ -1309,15 +1309,15 @@ var File_warren_v1_ingress_proto protoreflect.FileDescriptor
 
 const file_warren_v1_ingress_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/ingress.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x16warren/v1/access.proto\x1a\x1awarren/v1/comparison.proto\x1a\x15warren/v1/route.proto\"\xb8\x03\n" +
+	"\x17warren/v1/ingress.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x16warren/v1/access.proto\x1a\x1awarren/v1/comparison.proto\x1a\x15warren/v1/route.proto\x1a\x15warren/v1/since.proto\"\xcc\x03\n" +
 	"\x14AttendIngressRequest\x12/\n" +
 	"\x05hello\x18\x01 \x01(\v2\x17.warren.v1.IngressHelloH\x00R\x05hello\x124\n" +
 	"\aapplied\x18\x02 \x01(\v2\x18.warren.v1.AppliedUpdateH\x00R\aapplied\x120\n" +
 	"\x06access\x18\x03 \x01(\v2\x16.warren.v1.AccessLinesH\x00R\x06access\x12B\n" +
 	"\fcertificates\x18\x04 \x01(\v2\x1c.warren.v1.CertificateStatesH\x00R\fcertificates\x129\n" +
-	"\arenewed\x18\x05 \x01(\v2\x1d.warren.v1.RenewedCertificateH\x00R\arenewed\x126\n" +
-	"\brequests\x18\x06 \x01(\v2\x18.warren.v1.RequestCountsH\x00R\brequests\x12>\n" +
-	"\rauth_failures\x18\a \x01(\v2\x17.warren.v1.AuthFailuresH\x00R\fauthFailuresB\x10\n" +
+	"\arenewed\x18\x05 \x01(\v2\x1d.warren.v1.RenewedCertificateH\x00R\arenewed\x12@\n" +
+	"\brequests\x18\x06 \x01(\v2\x18.warren.v1.RequestCountsB\bҥ\x19\x04\b\x04\x10\x03H\x00R\brequests\x12H\n" +
+	"\rauth_failures\x18\a \x01(\v2\x17.warren.v1.AuthFailuresB\bҥ\x19\x04\b\x04\x10\x03H\x00R\fauthFailuresB\x10\n" +
 	"\amessage\x12\x05\xbaH\x02\b\x01\"\x8b\x01\n" +
 	"\x15AttendIngressResponse\x122\n" +
 	"\x06update\x18\x01 \x01(\v2\x18.warren.v1.IngressUpdateH\x00R\x06update\x123\n" +
@@ -1388,9 +1388,9 @@ const file_warren_v1_ingress_proto_rawDesc = "" +
 	"\x04line\x18\x02 \x01(\fR\x04line\"`\n" +
 	"\x11CertificateStates\x12K\n" +
 	"\fcertificates\x18\x01 \x03(\v2\x1b.warren.v1.CertificateStateB\n" +
-	"\xbaH\a\x92\x01\x04\x10\xa0\x8d\x06R\fcertificates\"L\n" +
-	"\fAuthFailures\x12<\n" +
-	"\bfailures\x18\x01 \x03(\v2\x16.warren.v1.AuthFailureB\b\xbaH\x05\x92\x01\x02\x10dR\bfailures\"N\n" +
+	"\xbaH\a\x92\x01\x04\x10\xa0\x8d\x06R\fcertificates\"R\n" +
+	"\fAuthFailures\x12B\n" +
+	"\bfailures\x18\x01 \x03(\v2\x16.warren.v1.AuthFailureB\x0e\xbaH\x05\x92\x01\x02\x10dҥ\x19\x02\b\x04R\bfailures\"N\n" +
 	"\x10RenewCertificate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x16\n" +
@@ -1494,6 +1494,7 @@ func file_warren_v1_ingress_proto_init() {
 	file_warren_v1_access_proto_init()
 	file_warren_v1_comparison_proto_init()
 	file_warren_v1_route_proto_init()
+	file_warren_v1_since_proto_init()
 	file_warren_v1_ingress_proto_msgTypes[0].OneofWrappers = []any{
 		(*AttendIngressRequest_Hello)(nil),
 		(*AttendIngressRequest_Applied)(nil),

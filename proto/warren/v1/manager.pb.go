@@ -847,15 +847,15 @@ var File_warren_v1_manager_proto protoreflect.FileDescriptor
 
 const file_warren_v1_manager_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/manager.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\"\x84\x02\n" +
+	"\x17warren/v1/manager.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x15warren/v1/since.proto\"\xac\x02\n" +
 	"\x12JoinManagerRequest\x12#\n" +
 	"\x05token\x18\x01 \x01(\tB\r\xbaH\ar\x05\x10\x01\x18\x80\x02\x80\x01\x01R\x05token\x12/\n" +
 	"\bmanagers\x18\x02 \x03(\tB\x13\xbaH\x10\x92\x01\r\b\x01\x10\x10\"\ar\x05\x10\x01\x18\x80\x02R\bmanagers\x12/\n" +
 	"\x0eadvertise_addr\x18\x03 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\radvertiseAddr\x12)\n" +
 	"\vlisten_addr\x18\x04 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\n" +
-	"listenAddr\x12\"\n" +
-	"\areplace\x18\x05 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\areplace\x12\x18\n" +
-	"\awitness\x18\x06 \x01(\bR\awitness\"o\n" +
+	"listenAddr\x125\n" +
+	"\areplace\x18\x05 \x01(\tB\x1b\xbaH\x05r\x03\x18\x80\x02ҥ\x19\x0f\b\x04\x10\x01\x1a\t--replaceR\areplace\x12-\n" +
+	"\awitness\x18\x06 \x01(\bB\x13ҥ\x19\x0f\b\x04\x10\x01\x1a\t--witnessR\awitness\"o\n" +
 	"\x13JoinManagerResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1d\n" +
@@ -982,6 +982,7 @@ func file_warren_v1_manager_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_since_proto_init()
 	file_warren_v1_manager_proto_msgTypes[8].OneofWrappers = []any{
 		(*RestoreManagerRequest_Options)(nil),
 		(*RestoreManagerRequest_Piece)(nil),

@@ -1152,30 +1152,30 @@ var File_warren_v1_mirror_proto protoreflect.FileDescriptor
 
 const file_warren_v1_mirror_proto_rawDesc = "" +
 	"\n" +
-	"\x16warren/v1/mirror.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x89\x04\n" +
-	"\fMirrorRecord\x12$\n" +
-	"\tvolume_id\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18@R\bvolumeId\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
-	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12-\n" +
-	"\x06writer\x18\x04 \x01(\v2\x15.warren.v1.MirrorCopyR\x06writer\x12)\n" +
-	"\x04peer\x18\x05 \x01(\v2\x15.warren.v1.MirrorCopyR\x04peer\x126\n" +
-	"\x05stage\x18\x06 \x01(\x0e2\x16.warren.v1.MirrorStageB\b\xbaH\x05\x82\x01\x02\x10\x01R\x05stage\x12\x1b\n" +
-	"\x04next\x18\a \x01(\tB\a\xbaH\x04r\x02\x18@R\x04next\x12\x1a\n" +
-	"\baccepted\x18\b \x01(\bR\baccepted\x12\x18\n" +
-	"\ameeting\x18\t \x01(\bR\ameeting\x12\x18\n" +
+	"\x16warren/v1/mirror.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15warren/v1/since.proto\"\xf7\x04\n" +
+	"\fMirrorRecord\x12*\n" +
+	"\tvolume_id\x18\x01 \x01(\tB\r\xbaH\x04r\x02\x18@ҥ\x19\x02\b\x04R\bvolumeId\x12 \n" +
+	"\aversion\x18\x02 \x01(\x04B\x06ҥ\x19\x02\b\x04R\aversion\x12\x1c\n" +
+	"\x05epoch\x18\x03 \x01(\x04B\x06ҥ\x19\x02\b\x04R\x05epoch\x125\n" +
+	"\x06writer\x18\x04 \x01(\v2\x15.warren.v1.MirrorCopyB\x06ҥ\x19\x02\b\x04R\x06writer\x121\n" +
+	"\x04peer\x18\x05 \x01(\v2\x15.warren.v1.MirrorCopyB\x06ҥ\x19\x02\b\x04R\x04peer\x12<\n" +
+	"\x05stage\x18\x06 \x01(\x0e2\x16.warren.v1.MirrorStageB\x0e\xbaH\x05\x82\x01\x02\x10\x01ҥ\x19\x02\b\x04R\x05stage\x12!\n" +
+	"\x04next\x18\a \x01(\tB\r\xbaH\x04r\x02\x18@ҥ\x19\x02\b\x04R\x04next\x12\"\n" +
+	"\baccepted\x18\b \x01(\bB\x06ҥ\x19\x02\b\x04R\baccepted\x12 \n" +
+	"\ameeting\x18\t \x01(\bB\x06ҥ\x19\x02\b\x04R\ameeting\x12 \n" +
 	"\arelease\x18\n" +
-	" \x01(\bR\arelease\x12\x1c\n" +
-	"\tformatted\x18\v \x01(\bR\tformatted\x12(\n" +
-	"\vimport_hold\x18\f \x01(\tB\a\xbaH\x04r\x02\x18@R\n" +
-	"importHold\x12\x1d\n" +
+	" \x01(\bB\x06ҥ\x19\x02\b\x04R\arelease\x12$\n" +
+	"\tformatted\x18\v \x01(\bB\x06ҥ\x19\x02\b\x04R\tformatted\x12.\n" +
+	"\vimport_hold\x18\f \x01(\tB\r\xbaH\x04r\x02\x18@ҥ\x19\x02\b\x04R\n" +
+	"importHold\x12%\n" +
 	"\n" +
-	"size_bytes\x18\r \x01(\x03R\tsizeBytes\x12\x18\n" +
-	"\adeleted\x18\x0e \x01(\bR\adeleted\x12#\n" +
-	"\brecovery\x18\x0f \x01(\tB\a\xbaH\x04r\x02\x18@R\brecovery\">\n" +
+	"size_bytes\x18\r \x01(\x03B\x06ҥ\x19\x02\b\x04R\tsizeBytes\x12 \n" +
+	"\adeleted\x18\x0e \x01(\bB\x06ҥ\x19\x02\b\x04R\adeleted\x12)\n" +
+	"\brecovery\x18\x0f \x01(\tB\r\xbaH\x04r\x02\x18@ҥ\x19\x02\b\x04R\brecovery\"L\n" +
 	"\n" +
-	"MirrorCopy\x12 \n" +
-	"\anode_id\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18@R\x06nodeId\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\x04R\x02id\"\x91\a\n" +
+	"MirrorCopy\x12&\n" +
+	"\anode_id\x18\x01 \x01(\tB\r\xbaH\x04r\x02\x18@ҥ\x19\x02\b\x04R\x06nodeId\x12\x16\n" +
+	"\x02id\x18\x02 \x01(\x04B\x06ҥ\x19\x02\b\x04R\x02id\"\x91\a\n" +
 	"\fMirrorReport\x12$\n" +
 	"\tvolume_id\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18@R\bvolumeId\x12#\n" +
 	"\brecovery\x18\x02 \x01(\tB\a\xbaH\x04r\x02\x18@R\brecovery\x12/\n" +
@@ -1219,17 +1219,17 @@ const file_warren_v1_mirror_proto_rawDesc = "" +
 	"\taddresses\x18\x04 \x03(\v2*.warren.v1.MirrorAssignment.AddressesEntryR\taddresses\x1a<\n" +
 	"\x0eAddressesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe8\x02\n" +
-	"\fMirrorStatus\x12,\n" +
-	"\x05state\x18\x01 \x01(\x0e2\x16.warren.v1.MirrorStateR\x05state\x12\x19\n" +
-	"\bnode_ids\x18\x02 \x03(\tR\anodeIds\x120\n" +
-	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1c\n" +
-	"\tresyncing\x18\x04 \x01(\bR\tresyncing\x12A\n" +
-	"\bproblems\x18\x05 \x03(\v2%.warren.v1.MirrorStatus.ProblemsEntryR\bproblems\x12\x1e\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa0\x03\n" +
+	"\fMirrorStatus\x124\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x16.warren.v1.MirrorStateB\x06ҥ\x19\x02\b\x04R\x05state\x12!\n" +
+	"\bnode_ids\x18\x02 \x03(\tB\x06ҥ\x19\x02\b\x04R\anodeIds\x128\n" +
+	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\x05since\x12$\n" +
+	"\tresyncing\x18\x04 \x01(\bB\x06ҥ\x19\x02\b\x04R\tresyncing\x12I\n" +
+	"\bproblems\x18\x05 \x03(\v2%.warren.v1.MirrorStatus.ProblemsEntryB\x06ҥ\x19\x02\b\x04R\bproblems\x12&\n" +
 	"\n" +
-	"acceptable\x18\x06 \x03(\tR\n" +
-	"acceptable\x12\x1f\n" +
-	"\valmost_full\x18\a \x01(\bR\n" +
+	"acceptable\x18\x06 \x03(\tB\x06ҥ\x19\x02\b\x04R\n" +
+	"acceptable\x12'\n" +
+	"\valmost_full\x18\a \x01(\bB\x06ҥ\x19\x02\b\x04R\n" +
 	"almostFull\x1a;\n" +
 	"\rProblemsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -1244,16 +1244,16 @@ const file_warren_v1_mirror_proto_rawDesc = "" +
 	"\n" +
 	"used_bytes\x18\a \x01(\x03H\x00R\tusedBytes\x88\x01\x01\x12\x18\n" +
 	"\aretired\x18\b \x01(\bR\aretiredB\r\n" +
-	"\v_used_bytes\"R\n" +
-	"\rMirrorSupport\x12\"\n" +
-	"\amissing\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\amissing\x12\x1d\n" +
+	"\v_used_bytes\"`\n" +
+	"\rMirrorSupport\x12(\n" +
+	"\amissing\x18\x01 \x01(\tB\x0e\xbaH\x05r\x03\x18\x80\bҥ\x19\x02\b\x04R\amissing\x12%\n" +
 	"\n" +
-	"free_bytes\x18\x02 \x01(\x04R\tfreeBytes*x\n" +
-	"\vMirrorStage\x12\x1c\n" +
-	"\x18MIRROR_STAGE_UNSPECIFIED\x10\x00\x12\x16\n" +
-	"\x12MIRROR_STAGE_ALONE\x10\x01\x12\x18\n" +
-	"\x14MIRROR_STAGE_JOINING\x10\x02\x12\x19\n" +
-	"\x15MIRROR_STAGE_MIRRORED\x10\x03*\xb3\x01\n" +
+	"free_bytes\x18\x02 \x01(\x04B\x06ҥ\x19\x02\b\x04R\tfreeBytes*\x98\x01\n" +
+	"\vMirrorStage\x12$\n" +
+	"\x18MIRROR_STAGE_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x12\x1e\n" +
+	"\x12MIRROR_STAGE_ALONE\x10\x01\x1a\x06ڥ\x19\x02\b\x04\x12 \n" +
+	"\x14MIRROR_STAGE_JOINING\x10\x02\x1a\x06ڥ\x19\x02\b\x04\x12!\n" +
+	"\x15MIRROR_STAGE_MIRRORED\x10\x03\x1a\x06ڥ\x19\x02\b\x04*\xb3\x01\n" +
 	"\n" +
 	"MirrorDisk\x12\x1b\n" +
 	"\x17MIRROR_DISK_UNSPECIFIED\x10\x00\x12\x18\n" +
@@ -1267,16 +1267,16 @@ const file_warren_v1_mirror_proto_rawDesc = "" +
 	"\x17MIRROR_LINK_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17MIRROR_LINK_STAND_ALONE\x10\x01\x12\x1a\n" +
 	"\x16MIRROR_LINK_CONNECTING\x10\x02\x12\x19\n" +
-	"\x15MIRROR_LINK_CONNECTED\x10\x03*\xe9\x01\n" +
-	"\vMirrorState\x12\x1c\n" +
-	"\x18MIRROR_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
-	"\x14MIRROR_STATE_HEALTHY\x10\x01\x12\x19\n" +
-	"\x15MIRROR_STATE_DEGRADED\x10\x02\x12\x19\n" +
-	"\x15MIRROR_STATE_CREATING\x10\x03\x12\x1a\n" +
-	"\x16MIRROR_STATE_SWITCHING\x10\x04\x12\x18\n" +
-	"\x14MIRROR_STATE_WAITING\x10\x05\x12\x1b\n" +
-	"\x17MIRROR_STATE_RECOVERING\x10\x06\x12\x19\n" +
-	"\x15MIRROR_STATE_DELETING\x10\aB3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
+	"\x15MIRROR_LINK_CONNECTED\x10\x03*\xa9\x02\n" +
+	"\vMirrorState\x12$\n" +
+	"\x18MIRROR_STATE_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x12 \n" +
+	"\x14MIRROR_STATE_HEALTHY\x10\x01\x1a\x06ڥ\x19\x02\b\x04\x12!\n" +
+	"\x15MIRROR_STATE_DEGRADED\x10\x02\x1a\x06ڥ\x19\x02\b\x04\x12!\n" +
+	"\x15MIRROR_STATE_CREATING\x10\x03\x1a\x06ڥ\x19\x02\b\x04\x12\"\n" +
+	"\x16MIRROR_STATE_SWITCHING\x10\x04\x1a\x06ڥ\x19\x02\b\x04\x12 \n" +
+	"\x14MIRROR_STATE_WAITING\x10\x05\x1a\x06ڥ\x19\x02\b\x04\x12#\n" +
+	"\x17MIRROR_STATE_RECOVERING\x10\x06\x1a\x06ڥ\x19\x02\b\x04\x12!\n" +
+	"\x15MIRROR_STATE_DELETING\x10\a\x1a\x06ڥ\x19\x02\b\x04B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
 
 var (
 	file_warren_v1_mirror_proto_rawDescOnce sync.Once
@@ -1338,6 +1338,7 @@ func file_warren_v1_mirror_proto_init() {
 	if File_warren_v1_mirror_proto != nil {
 		return
 	}
+	file_warren_v1_since_proto_init()
 	file_warren_v1_mirror_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -1649,21 +1649,21 @@ var File_warren_v1_network_proto protoreflect.FileDescriptor
 
 const file_warren_v1_network_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/network.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\"Z\n" +
+	"\x17warren/v1/network.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\x1a\x15warren/v1/since.proto\"Z\n" +
 	"\aNetwork\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12*\n" +
-	"\x04spec\x18\x02 \x01(\v2\x16.warren.v1.NetworkSpecR\x04spec\"\xff\x01\n" +
+	"\x04spec\x18\x02 \x01(\v2\x16.warren.v1.NetworkSpecR\x04spec\"\x9c\x02\n" +
 	"\vNetworkSpec\x12B\n" +
 	"\x04name\x18\x01 \x01(\tB.\xbaH+r)\x18?2%^[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?$R\x04name\x12U\n" +
-	"\x06labels\x18\x02 \x03(\v2\".warren.v1.NetworkSpec.LabelsEntryB\x19\xbaH\x16\x9a\x01\x13\x10\x80\x02\"\ar\x05\x10\x01\x18\x80\x02*\x05r\x03\x18\x80 R\x06labels\x12\x1a\n" +
-	"\binternal\x18\x03 \x01(\bR\binternal\x1a9\n" +
+	"\x06labels\x18\x02 \x03(\v2\".warren.v1.NetworkSpec.LabelsEntryB\x19\xbaH\x16\x9a\x01\x13\x10\x80\x02\"\ar\x05\x10\x01\x18\x80\x02*\x05r\x03\x18\x80 R\x06labels\x127\n" +
+	"\binternal\x18\x03 \x01(\bB\x1bҥ\x19\x17\b\x04\x10\x01\x1a\x11internal networksR\binternal\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"}\n" +
 	"\fNetworkEntry\x12,\n" +
 	"\anetwork\x18\x01 \x01(\v2\x12.warren.v1.NetworkR\anetwork\x12\x1a\n" +
 	"\bservices\x18\x02 \x03(\tR\bservices\x12#\n" +
-	"\rservice_count\x18\x03 \x01(\rR\fserviceCount\"\xad\x02\n" +
+	"\rservice_count\x18\x03 \x01(\rR\fserviceCount\"\xd0\x02\n" +
 	"\x0eClusterNetwork\x12&\n" +
 	"\n" +
 	"node_range\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18\x12R\tnodeRange\x12(\n" +
@@ -1671,9 +1671,9 @@ const file_warren_v1_network_proto_rawDesc = "" +
 	"nodePrefix\x12$\n" +
 	"\tvip_range\x18\x03 \x01(\tB\a\xbaH\x04r\x02\x18\x12R\bvipRange\x120\n" +
 	"\x0ewireguard_port\x18\x04 \x01(\rB\t\xbaH\x06*\x04\x18\xff\xff\x03R\rwireguardPort\x12I\n" +
-	"\bkey_life\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\x13\xbaH\x10\xaa\x01\r\"\x06\b\x80\x86\xb0\x96\x012\x03\b\x90\x1cR\akeyLife\x12&\n" +
+	"\bkey_life\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\x13\xbaH\x10\xaa\x01\r\"\x06\b\x80\x86\xb0\x96\x012\x03\b\x90\x1cR\akeyLife\x12I\n" +
 	"\n" +
-	"ipv6_range\x18\x06 \x01(\tB\a\xbaH\x04r\x02\x18+R\tipv6Range\"?\n" +
+	"ipv6_range\x18\x06 \x01(\tB*\xbaH\x04r\x02\x18+ҥ\x19\x1f\b\x03\x10\x01\x1a\x13IPv6 on the overlay\"\x04noneR\tipv6Range\"?\n" +
 	"\vNodeNetwork\x12\x16\n" +
 	"\x06subnet\x18\x01 \x01(\tR\x06subnet\x12\x18\n" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\"\xdd\x04\n" +
@@ -1884,6 +1884,7 @@ func file_warren_v1_network_proto_init() {
 	}
 	file_warren_v1_access_proto_init()
 	file_warren_v1_meta_proto_init()
+	file_warren_v1_since_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

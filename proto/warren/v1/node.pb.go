@@ -2566,7 +2566,7 @@ var File_warren_v1_node_proto protoreflect.FileDescriptor
 
 const file_warren_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x14warren/v1/node.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/address.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/meta.proto\x1a\x16warren/v1/mirror.proto\x1a\x17warren/v1/network.proto\x1a\x15warren/v1/route.proto\x1a\x16warren/v1/secret.proto\"\xbd\x02\n" +
+	"\x14warren/v1/node.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/address.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/meta.proto\x1a\x16warren/v1/mirror.proto\x1a\x17warren/v1/network.proto\x1a\x15warren/v1/route.proto\x1a\x16warren/v1/secret.proto\x1a\x15warren/v1/since.proto\"\xbd\x02\n" +
 	"\x04Node\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12'\n" +
 	"\x04spec\x18\x02 \x01(\v2\x13.warren.v1.NodeSpecR\x04spec\x12-\n" +
@@ -2587,7 +2587,7 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"ipv6_range\x18\x06 \x01(\tB\a\xbaH\x04r\x02\x18+R\tipv6Range\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x86\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa4\x05\n" +
 	"\n" +
 	"NodeStatus\x12*\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x14.warren.v1.NodeStateR\x05state\x120\n" +
@@ -2602,33 +2602,33 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\astopped\x18\n" +
 	" \x01(\bR\astopped\x12 \n" +
 	"\vunreachable\x18\v \x01(\bR\vunreachable\x12\x1c\n" +
-	"\tanswering\x18\f \x01(\bR\tanswering\x12,\n" +
-	"\x06faults\x18\r \x03(\v2\x14.warren.v1.NodeFaultR\x06faults\x12#\n" +
-	"\rshutting_down\x18\x0e \x01(\bR\fshuttingDown\x12@\n" +
-	"\x0efault_ended_at\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampR\ffaultEndedAt\"\xa2\x02\n" +
-	"\tNodeFault\x12,\n" +
-	"\x04kind\x18\x01 \x01(\x0e2\x18.warren.v1.NodeFaultKindR\x04kind\x120\n" +
-	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1f\n" +
-	"\vmount_point\x18\x03 \x01(\tR\n" +
-	"mountPoint\x12<\n" +
-	"\fclock_offset\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\vclockOffset\x12\x1c\n" +
-	"\treporters\x18\x05 \x03(\tR\treporters\x12\x1c\n" +
-	"\tconfirmed\x18\x06 \x01(\bR\tconfirmed\x12\x1a\n" +
-	"\bisolated\x18\a \x01(\bR\bisolated\"\xbf\x02\n" +
-	"\x0eNodeFileSystem\x12)\n" +
-	"\vmount_point\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\x80 R\n" +
-	"mountPoint\x12\"\n" +
-	"\afolders\x18\x02 \x03(\tB\b\xbaH\x05\x92\x01\x02\x10\x10R\afolders\x12\x1f\n" +
-	"\vtotal_bytes\x18\x03 \x01(\x04R\n" +
-	"totalBytes\x12\x1d\n" +
+	"\tanswering\x18\f \x01(\bR\tanswering\x126\n" +
+	"\x06faults\x18\r \x03(\v2\x14.warren.v1.NodeFaultB\bҥ\x19\x04\b\x04\x10\x03R\x06faults\x12-\n" +
+	"\rshutting_down\x18\x0e \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\fshuttingDown\x12J\n" +
+	"\x0efault_ended_at\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampB\bҥ\x19\x04\b\x04\x10\x03R\ffaultEndedAt\"\xda\x02\n" +
+	"\tNodeFault\x124\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x18.warren.v1.NodeFaultKindB\x06ҥ\x19\x02\b\x04R\x04kind\x128\n" +
+	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\x05since\x12'\n" +
+	"\vmount_point\x18\x03 \x01(\tB\x06ҥ\x19\x02\b\x04R\n" +
+	"mountPoint\x12D\n" +
+	"\fclock_offset\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x06ҥ\x19\x02\b\x04R\vclockOffset\x12$\n" +
+	"\treporters\x18\x05 \x03(\tB\x06ҥ\x19\x02\b\x04R\treporters\x12$\n" +
+	"\tconfirmed\x18\x06 \x01(\bB\x06ҥ\x19\x02\b\x04R\tconfirmed\x12\"\n" +
+	"\bisolated\x18\a \x01(\bB\x06ҥ\x19\x02\b\x04R\bisolated\"\x83\x03\n" +
+	"\x0eNodeFileSystem\x12/\n" +
+	"\vmount_point\x18\x01 \x01(\tB\x0e\xbaH\x05r\x03\x18\x80 ҥ\x19\x02\b\x04R\n" +
+	"mountPoint\x12(\n" +
+	"\afolders\x18\x02 \x03(\tB\x0e\xbaH\x05\x92\x01\x02\x10\x10ҥ\x19\x02\b\x04R\afolders\x12'\n" +
+	"\vtotal_bytes\x18\x03 \x01(\x04B\x06ҥ\x19\x02\b\x04R\n" +
+	"totalBytes\x12%\n" +
 	"\n" +
-	"free_bytes\x18\x04 \x01(\x04R\tfreeBytes\x12!\n" +
-	"\ftotal_inodes\x18\x05 \x01(\x04R\vtotalInodes\x12\x1f\n" +
-	"\vfree_inodes\x18\x06 \x01(\x04R\n" +
-	"freeInodes\x12\x1b\n" +
-	"\tread_only\x18\a \x01(\bR\breadOnly\x12\x16\n" +
-	"\x06images\x18\b \x01(\bR\x06images\x12%\n" +
-	"\x0ereserved_bytes\x18\t \x01(\x04R\rreservedBytes\"s\n" +
+	"free_bytes\x18\x04 \x01(\x04B\x06ҥ\x19\x02\b\x04R\tfreeBytes\x12)\n" +
+	"\ftotal_inodes\x18\x05 \x01(\x04B\x06ҥ\x19\x02\b\x04R\vtotalInodes\x12'\n" +
+	"\vfree_inodes\x18\x06 \x01(\x04B\x06ҥ\x19\x02\b\x04R\n" +
+	"freeInodes\x12#\n" +
+	"\tread_only\x18\a \x01(\bB\x06ҥ\x19\x02\b\x04R\breadOnly\x12\x1e\n" +
+	"\x06images\x18\b \x01(\bB\x06ҥ\x19\x02\b\x04R\x06images\x12-\n" +
+	"\x0ereserved_bytes\x18\t \x01(\x04B\x06ҥ\x19\x02\b\x04R\rreservedBytes\"s\n" +
 	"\x0fReceivedSecrets\x123\n" +
 	"\asecrets\x18\x01 \x03(\v2\x19.warren.v1.ReceivedSecretR\asecrets\x12\x1e\n" +
 	"\bweb_keys\x18\x02 \x01(\x04H\x00R\awebKeys\x88\x01\x01B\v\n" +
@@ -2643,7 +2643,7 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\vNodeRemoved\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
-	"\anode_id\x18\x02 \x01(\tR\x06nodeId\"\x95\n" +
+	"\anode_id\x18\x02 \x01(\tR\x06nodeId\"\xdb\n" +
 	"\n" +
 	"\tNodeFacts\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
@@ -2667,25 +2667,25 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"machine_id\x18\x11 \x01(\tB\a\xbaH\x04r\x02\x18@R\tmachineId\x120\n" +
 	"\x0fingress_version\x18\x12 \x01(\tB\a\xbaH\x04r\x02\x18@R\x0eingressVersion\x12X\n" +
-	"\x14overdue_certificates\x18\x13 \x03(\v2\x1b.warren.v1.CertificateStateB\b\xbaH\x05\x92\x01\x02\x10dR\x13overdueCertificates\x12F\n" +
-	"\ffile_systems\x18\x14 \x03(\v2\x19.warren.v1.NodeFileSystemB\b\xbaH\x05\x92\x01\x02\x10\x10R\vfileSystems\x12-\n" +
-	"\rruntime_error\x18\x15 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\fruntimeError\x12E\n" +
-	"\rauth_failures\x18\x16 \x03(\v2\x16.warren.v1.AuthFailureB\b\xbaH\x05\x92\x01\x02\x10dR\fauthFailures\x12:\n" +
-	"\asubnets\x18\x17 \x03(\v2\x15.warren.v1.NodeSubnetB\t\xbaH\x06\x92\x01\x03\x10\x80\x02R\asubnets\x12!\n" +
-	"\faddress_hook\x18\x18 \x01(\bR\vaddressHook\x12Q\n" +
-	"\x12floating_addresses\x18\x19 \x03(\v2\x18.warren.v1.AddressReportB\b\xbaH\x05\x92\x01\x02\x10@R\x11floatingAddresses\x122\n" +
-	"\amirrors\x18\x1a \x01(\v2\x18.warren.v1.MirrorSupportR\amirrors\x12!\n" +
-	"\fcrun_version\x18\x1b \x01(\tR\vcrunVersion\x1a?\n" +
+	"\x14overdue_certificates\x18\x13 \x03(\v2\x1b.warren.v1.CertificateStateB\b\xbaH\x05\x92\x01\x02\x10dR\x13overdueCertificates\x12N\n" +
+	"\ffile_systems\x18\x14 \x03(\v2\x19.warren.v1.NodeFileSystemB\x10\xbaH\x05\x92\x01\x02\x10\x10ҥ\x19\x04\b\x04\x10\x03R\vfileSystems\x125\n" +
+	"\rruntime_error\x18\x15 \x01(\tB\x10\xbaH\x05r\x03\x18\x80\bҥ\x19\x04\b\x04\x10\x03R\fruntimeError\x12M\n" +
+	"\rauth_failures\x18\x16 \x03(\v2\x16.warren.v1.AuthFailureB\x10\xbaH\x05\x92\x01\x02\x10dҥ\x19\x04\b\x04\x10\x03R\fauthFailures\x12B\n" +
+	"\asubnets\x18\x17 \x03(\v2\x15.warren.v1.NodeSubnetB\x11\xbaH\x06\x92\x01\x03\x10\x80\x02ҥ\x19\x04\b\x04\x10\x03R\asubnets\x12+\n" +
+	"\faddress_hook\x18\x18 \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\vaddressHook\x12Y\n" +
+	"\x12floating_addresses\x18\x19 \x03(\v2\x18.warren.v1.AddressReportB\x10\xbaH\x05\x92\x01\x02\x10@ҥ\x19\x04\b\x04\x10\x03R\x11floatingAddresses\x12<\n" +
+	"\amirrors\x18\x1a \x01(\v2\x18.warren.v1.MirrorSupportB\bҥ\x19\x04\b\x04\x10\x03R\amirrors\x12+\n" +
+	"\fcrun_version\x18\x1b \x01(\tB\bҥ\x19\x04\b\x04\x10\x03R\vcrunVersion\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xae\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xea\x03\n" +
 	"\tResources\x12,\n" +
 	"\tnano_cpus\x18\x01 \x01(\x03B\x0f\xbaH\f\"\n" +
 	"\x18\x80\xc0\xca\xf3\x84\xa3\x02(\x00R\bnanoCpus\x123\n" +
 	"\fmemory_bytes\x18\x02 \x01(\x03B\x10\xbaH\r\"\v\x18\x80\x80\x80\x80\x80\x80\x80\x02(\x00R\vmemoryBytes\x12 \n" +
 	"\x04pids\x18\x03 \x01(\x03B\f\xbaH\t\"\a\x18\x80\x80\x80\x02(\x00R\x04pids\x12E\n" +
-	"\x11memory_swap_bytes\x18\x04 \x01(\x03B\x19\xbaH\x16\"\x14\x18\x80\x80\x80\x80\x80\x80\x80\x04(\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01R\x0fmemorySwapBytes\x12\x98\x01\n" +
-	"\adevices\x18\x05 \x03(\v2!.warren.v1.Resources.DevicesEntryB[\xbaHX\x9a\x01U\x10@\">r<2:^([A-Za-z0-9][A-Za-z0-9_.-]*/)?[A-Za-z0-9][A-Za-z0-9_.-]*$*\x11\"\x0f\x18\xa0\x8d\x06(\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01R\adevices\x1a:\n" +
+	"\x11memory_swap_bytes\x18\x04 \x01(\x03B\x19\xbaH\x16\"\x14\x18\x80\x80\x80\x80\x80\x80\x80\x04(\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01R\x0fmemorySwapBytes\x12\xd4\x01\n" +
+	"\adevices\x18\x05 \x03(\v2!.warren.v1.Resources.DevicesEntryB\x96\x01\xbaHX\x9a\x01U\x10@\">r<2:^([A-Za-z0-9][A-Za-z0-9_.-]*/)?[A-Za-z0-9][A-Za-z0-9_.-]*$*\x11\"\x0f\x18\xa0\x8d\x06(\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01ҥ\x197\b\x02\x10\x01\x1a1settings such as --dns, --device and --privilegedR\adevices\x1a:\n" +
 	"\fDevicesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"q\n" +
@@ -2763,21 +2763,21 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\x1dNODE_AVAILABILITY_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18NODE_AVAILABILITY_ACTIVE\x10\x01\x12\x1b\n" +
 	"\x17NODE_AVAILABILITY_PAUSE\x10\x02\x12\x1b\n" +
-	"\x17NODE_AVAILABILITY_DRAIN\x10\x03*\xda\x01\n" +
-	"\rNodeFaultKind\x12\x1f\n" +
-	"\x1bNODE_FAULT_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
-	"\x17NODE_FAULT_KIND_RUNTIME\x10\x01\x12\x1b\n" +
-	"\x17NODE_FAULT_KIND_OVERLAY\x10\x02\x12\x18\n" +
-	"\x14NODE_FAULT_KIND_DISK\x10\x03\x12\x1a\n" +
-	"\x16NODE_FAULT_KIND_INODES\x10\x04\x12\x1d\n" +
-	"\x19NODE_FAULT_KIND_READ_ONLY\x10\x05\x12\x19\n" +
-	"\x15NODE_FAULT_KIND_CLOCK\x10\x06*\x87\x01\n" +
+	"\x17NODE_AVAILABILITY_DRAIN\x10\x03*\x92\x02\n" +
+	"\rNodeFaultKind\x12'\n" +
+	"\x1bNODE_FAULT_KIND_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x12#\n" +
+	"\x17NODE_FAULT_KIND_RUNTIME\x10\x01\x1a\x06ڥ\x19\x02\b\x04\x12#\n" +
+	"\x17NODE_FAULT_KIND_OVERLAY\x10\x02\x1a\x06ڥ\x19\x02\b\x04\x12 \n" +
+	"\x14NODE_FAULT_KIND_DISK\x10\x03\x1a\x06ڥ\x19\x02\b\x04\x12\"\n" +
+	"\x16NODE_FAULT_KIND_INODES\x10\x04\x1a\x06ڥ\x19\x02\b\x04\x12%\n" +
+	"\x19NODE_FAULT_KIND_READ_ONLY\x10\x05\x1a\x06ڥ\x19\x02\b\x04\x12!\n" +
+	"\x15NODE_FAULT_KIND_CLOCK\x10\x06\x1a\x06ڥ\x19\x02\b\x04*\x87\x01\n" +
 	"\tNodeState\x12\x1a\n" +
 	"\x16NODE_STATE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10NODE_STATE_READY\x10\x01\x12\x16\n" +
 	"\x12NODE_STATE_UNKNOWN\x10\x02\x12\x1b\n" +
 	"\x17NODE_STATE_DISCONNECTED\x10\x03\x12\x13\n" +
-	"\x0fNODE_STATE_DOWN\x10\x04*\x83\x05\n" +
+	"\x0fNODE_STATE_DOWN\x10\x04*\xdd\x05\n" +
 	"\fAgentFeature\x12\x1d\n" +
 	"\x19AGENT_FEATURE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15AGENT_FEATURE_SECRETS\x10\x01\x12\x19\n" +
@@ -2790,16 +2790,16 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\x19AGENT_FEATURE_LOG_DRIVERS\x10\b\x12\x18\n" +
 	"\x14AGENT_FEATURE_IMAGES\x10\t\x12\x1f\n" +
 	"\x1bAGENT_FEATURE_DOCKER_SOCKET\x10\n" +
-	"\x12\x1c\n" +
-	"\x18AGENT_FEATURE_HELD_TASKS\x10\v\x12\x17\n" +
-	"\x13AGENT_FEATURE_HOOKS\x10\f\x12(\n" +
-	"$AGENT_FEATURE_DOCKER_SOCKET_READ_ALL\x10\r\x12\x19\n" +
-	"\x15AGENT_FEATURE_FOLDERS\x10\x0e\x12#\n" +
-	"\x1fAGENT_FEATURE_SHARED_NAMESPACES\x10\x0f\x12#\n" +
-	"\x1fAGENT_FEATURE_INTERNAL_NETWORKS\x10\x10\x12\"\n" +
-	"\x1eAGENT_FEATURE_PROCESS_SETTINGS\x10\x11\x12$\n" +
-	" AGENT_FEATURE_FLOATING_ADDRESSES\x10\x12\x12\x19\n" +
-	"\x15AGENT_FEATURE_MIRRORS\x10\x13*_\n" +
+	"\x12&\n" +
+	"\x18AGENT_FEATURE_HELD_TASKS\x10\v\x1a\bڥ\x19\x04\b\x04\x10\x03\x12!\n" +
+	"\x13AGENT_FEATURE_HOOKS\x10\f\x1a\bڥ\x19\x04\b\x04\x10\x03\x122\n" +
+	"$AGENT_FEATURE_DOCKER_SOCKET_READ_ALL\x10\r\x1a\bڥ\x19\x04\b\x04\x10\x03\x12#\n" +
+	"\x15AGENT_FEATURE_FOLDERS\x10\x0e\x1a\bڥ\x19\x04\b\x04\x10\x03\x12-\n" +
+	"\x1fAGENT_FEATURE_SHARED_NAMESPACES\x10\x0f\x1a\bڥ\x19\x04\b\x04\x10\x03\x12-\n" +
+	"\x1fAGENT_FEATURE_INTERNAL_NETWORKS\x10\x10\x1a\bڥ\x19\x04\b\x04\x10\x03\x12,\n" +
+	"\x1eAGENT_FEATURE_PROCESS_SETTINGS\x10\x11\x1a\bڥ\x19\x04\b\x04\x10\x03\x12.\n" +
+	" AGENT_FEATURE_FLOATING_ADDRESSES\x10\x12\x1a\bڥ\x19\x04\b\x04\x10\x03\x12#\n" +
+	"\x15AGENT_FEATURE_MIRRORS\x10\x13\x1a\bڥ\x19\x04\b\x04\x10\x03*_\n" +
 	"\vIngressMark\x12\x1c\n" +
 	"\x18INGRESS_MARK_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14INGRESS_MARK_ALLOWED\x10\x01\x12\x18\n" +
@@ -2967,6 +2967,7 @@ func file_warren_v1_node_proto_init() {
 	file_warren_v1_network_proto_init()
 	file_warren_v1_route_proto_init()
 	file_warren_v1_secret_proto_init()
+	file_warren_v1_since_proto_init()
 	file_warren_v1_node_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

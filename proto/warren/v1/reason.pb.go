@@ -1924,7 +1924,7 @@ var File_warren_v1_reason_proto protoreflect.FileDescriptor
 
 const file_warren_v1_reason_proto_rawDesc = "" +
 	"\n" +
-	"\x16warren/v1/reason.proto\x12\twarren.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1awarren/v1/comparison.proto\x1a\x1awarren/v1/dependency.proto\x1a\x16warren/v1/mirror.proto\"\xb4\x06\n" +
+	"\x16warren/v1/reason.proto\x12\twarren.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1awarren/v1/comparison.proto\x1a\x1awarren/v1/dependency.proto\x1a\x16warren/v1/mirror.proto\x1a\x15warren/v1/since.proto\"\xd2\x06\n" +
 	"\x06Reason\x12)\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x15.warren.v1.ReasonCodeR\x04code\x12:\n" +
 	"\tplacement\x18\x02 \x01(\v2\x1a.warren.v1.PlacementReasonH\x00R\tplacement\x12.\n" +
@@ -1939,19 +1939,19 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"dependency\x18\v \x01(\v2\x1b.warren.v1.DependencyReasonH\x00R\n" +
 	"dependency\x12@\n" +
 	"\vcertificate\x18\f \x01(\v2\x1c.warren.v1.CertificateReasonH\x00R\vcertificate\x12+\n" +
-	"\x04disk\x18\r \x01(\v2\x15.warren.v1.DiskReasonH\x00R\x04disk\x12+\n" +
-	"\x04hook\x18\x0e \x01(\v2\x15.warren.v1.HookReasonH\x00R\x04hook\x127\n" +
-	"\bprovider\x18\x0f \x01(\v2\x19.warren.v1.ProviderReasonH\x00R\bprovider\x121\n" +
-	"\x06mirror\x18\x10 \x01(\v2\x17.warren.v1.MirrorReasonH\x00R\x06mirror\x12\x12\n" +
+	"\x04disk\x18\r \x01(\v2\x15.warren.v1.DiskReasonH\x00R\x04disk\x125\n" +
+	"\x04hook\x18\x0e \x01(\v2\x15.warren.v1.HookReasonB\bҥ\x19\x04\b\x04\x10\x03H\x00R\x04hook\x12A\n" +
+	"\bprovider\x18\x0f \x01(\v2\x19.warren.v1.ProviderReasonB\bҥ\x19\x04\b\x04\x10\x03H\x00R\bprovider\x12;\n" +
+	"\x06mirror\x18\x10 \x01(\v2\x17.warren.v1.MirrorReasonB\bҥ\x19\x04\b\x04\x10\x03H\x00R\x06mirror\x12\x12\n" +
 	"\x04text\x18\n" +
 	" \x01(\tR\x04textB\t\n" +
-	"\adetails\"\xa7\x01\n" +
+	"\adetails\"\xb1\x01\n" +
 	"\x0fPlacementReason\x12\x14\n" +
 	"\x05nodes\x18\x01 \x01(\rR\x05nodes\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x121\n" +
 	"\arefused\x18\x03 \x03(\v2\x17.warren.v1.RefusedNodesR\arefused\x12\x16\n" +
-	"\x06volume\x18\x04 \x01(\tR\x06volume\x12\x1f\n" +
-	"\vfor_service\x18\x05 \x01(\tR\n" +
+	"\x06volume\x18\x04 \x01(\tR\x06volume\x12)\n" +
+	"\vfor_service\x18\x05 \x01(\tB\bҥ\x19\x04\b\x04\x10\x03R\n" +
 	"forService\"\xc9\x01\n" +
 	"\fRefusedNodes\x12-\n" +
 	"\x06filter\x18\x01 \x01(\x0e2\x15.warren.v1.NodeFilterR\x06filter\x12\x14\n" +
@@ -1967,21 +1967,21 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"\bplatform\x18\x03 \x01(\tR\bplatform\x12 \n" +
 	"\vcredentials\x18\x04 \x01(\tR\vcredentials\x125\n" +
 	"\bretry_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aretryAt\x12\x1c\n" +
-	"\tplatforms\x18\x06 \x03(\tR\tplatforms\"\x8d\x01\n" +
+	"\tplatforms\x18\x06 \x03(\tR\tplatforms\"\x97\x01\n" +
 	"\n" +
 	"DiskReason\x12\x16\n" +
 	"\x06folder\x18\x01 \x01(\tR\x06folder\x12!\n" +
 	"\fneeded_bytes\x18\x02 \x01(\x04R\vneededBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\x03 \x01(\x04R\tfreeBytes\x12%\n" +
-	"\x0ereserved_bytes\x18\x04 \x01(\x04R\rreservedBytes\"\xc6\x01\n" +
+	"free_bytes\x18\x03 \x01(\x04R\tfreeBytes\x12/\n" +
+	"\x0ereserved_bytes\x18\x04 \x01(\x04B\bҥ\x19\x04\b\x04\x10\x03R\rreservedBytes\"\xd0\x01\n" +
 	"\vStartReason\x12\x18\n" +
 	"\aprogram\x18\x01 \x01(\tR\aprogram\x12\x14\n" +
 	"\x05errno\x18\x02 \x01(\rR\x05errno\x12!\n" +
 	"\fmount_target\x18\x03 \x01(\tR\vmountTarget\x12!\n" +
 	"\fmount_source\x18\x04 \x01(\tR\vmountSource\x12 \n" +
-	"\vinterpreter\x18\x05 \x01(\tR\vinterpreter\x12\x1f\n" +
-	"\vmount_point\x18\x06 \x01(\tR\n" +
+	"\vinterpreter\x18\x05 \x01(\tR\vinterpreter\x12)\n" +
+	"\vmount_point\x18\x06 \x01(\tB\bҥ\x19\x04\b\x04\x10\x03R\n" +
 	"mountPoint\"'\n" +
 	"\x0fListeningReason\x12\x14\n" +
 	"\x05ports\x18\x01 \x03(\tR\x05ports\"S\n" +
@@ -1992,14 +1992,14 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"ExitReason\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\tR\x06signal\x12!\n" +
-	"\fmemory_limit\x18\x03 \x01(\x03R\vmemoryLimit\"\x9f\x01\n" +
+	"\fmemory_limit\x18\x03 \x01(\x03R\vmemoryLimit\"\xc7\x01\n" +
 	"\n" +
-	"HookReason\x12\x12\n" +
-	"\x04list\x18\x01 \x01(\tR\x04list\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04code\x18\x03 \x01(\rR\x04code\x123\n" +
-	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x1c\n" +
-	"\telsewhere\x18\x05 \x01(\bR\telsewhere\"\xc9\x01\n" +
+	"HookReason\x12\x1a\n" +
+	"\x04list\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x04R\x04list\x12\x1e\n" +
+	"\x06number\x18\x02 \x01(\rB\x06ҥ\x19\x02\b\x04R\x06number\x12\x1a\n" +
+	"\x04code\x18\x03 \x01(\rB\x06ҥ\x19\x02\b\x04R\x04code\x12;\n" +
+	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x06ҥ\x19\x02\b\x04R\atimeout\x12$\n" +
+	"\telsewhere\x18\x05 \x01(\bB\x06ҥ\x19\x02\b\x04R\telsewhere\"\xd3\x01\n" +
 	"\n" +
 	"NodeReason\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x129\n" +
@@ -2007,8 +2007,8 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"down_since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tdownSince\x12\x14\n" +
 	"\x05waits\x18\x03 \x01(\bR\x05waits\x12;\n" +
 	"\vwaits_until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"waitsUntil\x12\x19\n" +
-	"\bhas_data\x18\x05 \x01(\bR\ahasData\"\xe2\x03\n" +
+	"waitsUntil\x12#\n" +
+	"\bhas_data\x18\x05 \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\ahasData\"\x8a\x04\n" +
 	"\rRolloutReason\x12\x16\n" +
 	"\x06failed\x18\x01 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\x125\n" +
@@ -2018,31 +2018,31 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"\vconsequence\x18\x06 \x01(\x0e2\x1d.warren.v1.RolloutConsequenceR\vconsequence\x12\x1a\n" +
 	"\brevision\x18\a \x01(\x04R\brevision\x12\x16\n" +
 	"\x06weight\x18\b \x01(\rR\x06weight\x12\x0e\n" +
-	"\x02by\x18\t \x01(\tR\x02by\x12;\n" +
+	"\x02by\x18\t \x01(\tR\x02by\x12E\n" +
 	"\n" +
 	"dependency\x18\n" +
-	" \x01(\v2\x1b.warren.v1.DependencyReasonR\n" +
-	"dependency\x12\x17\n" +
-	"\atask_id\x18\v \x01(\tR\x06taskId\x12 \n" +
-	"\vunavailable\x18\f \x01(\rR\vunavailable\x128\n" +
-	"\brequests\x18\r \x01(\v2\x1c.warren.v1.RequestComparisonR\brequests\"\xa0\x01\n" +
+	" \x01(\v2\x1b.warren.v1.DependencyReasonB\bҥ\x19\x04\b\x04\x10\x03R\n" +
+	"dependency\x12!\n" +
+	"\atask_id\x18\v \x01(\tB\bҥ\x19\x04\b\x04\x10\x03R\x06taskId\x12*\n" +
+	"\vunavailable\x18\f \x01(\rB\bҥ\x19\x04\b\x04\x10\x03R\vunavailable\x12B\n" +
+	"\brequests\x18\r \x01(\v2\x1c.warren.v1.RequestComparisonB\bҥ\x19\x04\b\x04\x10\x03R\brequests\"\xaa\x01\n" +
 	"\x10DependencyReason\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12<\n" +
 	"\tcondition\x18\x02 \x01(\x0e2\x1e.warren.v1.DependencyConditionR\tcondition\x12\x18\n" +
-	"\amissing\x18\x03 \x01(\bR\amissing\x12\x1a\n" +
-	"\bupdating\x18\x04 \x01(\bR\bupdating\"N\n" +
-	"\x0eProviderReason\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\x12\"\n" +
-	"\runfit_node_id\x18\x02 \x01(\tR\vunfitNodeId\"i\n" +
+	"\amissing\x18\x03 \x01(\bR\amissing\x12$\n" +
+	"\bupdating\x18\x04 \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\bupdating\"^\n" +
+	"\x0eProviderReason\x12 \n" +
+	"\aservice\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x04R\aservice\x12*\n" +
+	"\runfit_node_id\x18\x02 \x01(\tB\x06ҥ\x19\x02\b\x04R\vunfitNodeId\"i\n" +
 	"\x11CertificateReason\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\tR\x02ca\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x16\n" +
-	"\x06secret\x18\x04 \x01(\tR\x06secret\"j\n" +
-	"\fMirrorReason\x12\x16\n" +
-	"\x06volume\x18\x01 \x01(\tR\x06volume\x12,\n" +
-	"\x05state\x18\x02 \x01(\x0e2\x16.warren.v1.MirrorStateR\x05state\x12\x14\n" +
-	"\x05nodes\x18\x03 \x03(\tR\x05nodes*\xb9\r\n" +
+	"\x06secret\x18\x04 \x01(\tR\x06secret\"\x82\x01\n" +
+	"\fMirrorReason\x12\x1e\n" +
+	"\x06volume\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x04R\x06volume\x124\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x16.warren.v1.MirrorStateB\x06ҥ\x19\x02\b\x04R\x05state\x12\x1c\n" +
+	"\x05nodes\x18\x03 \x03(\tB\x06ҥ\x19\x02\b\x04R\x05nodes*\xb1\x0e\n" +
 	"\n" +
 	"ReasonCode\x12\x1b\n" +
 	"\x17REASON_CODE_UNSPECIFIED\x10\x00\x12\x1c\n" +
@@ -2083,19 +2083,19 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"\x1eREASON_CODE_CERTIFICATE_FAILED\x10\"\x12\x1e\n" +
 	"\x1aREASON_CODE_CA_ACCOUNT_KEY\x10#\x12\"\n" +
 	"\x1eREASON_CODE_FILE_SERVER_FAILED\x10$\x12\x19\n" +
-	"\x15REASON_CODE_DISK_FULL\x10%\x12&\n" +
-	"\"REASON_CODE_ROLLOUT_AWAITS_SERVICE\x10&\x12)\n" +
-	"%REASON_CODE_ROLLOUT_DEPENDENCY_FAILED\x10'\x12#\n" +
-	"\x1fREASON_CODE_ROLLOUT_UNAVAILABLE\x10(\x12'\n" +
-	"#REASON_CODE_ROLLOUT_REQUESTS_FAILED\x10)\x12\x1b\n" +
-	"\x17REASON_CODE_HOOK_FAILED\x10*\x12\x1c\n" +
-	"\x18REASON_CODE_RUNTIME_DOWN\x10+\x12\"\n" +
-	"\x1eREASON_CODE_ROLLOUT_NODE_FAULT\x10,\x12\x1e\n" +
-	"\x1aREASON_CODE_FOLDER_MISSING\x10-\x12\"\n" +
-	"\x1eREASON_CODE_WAITS_FOR_PROVIDER\x10.\x12 \n" +
-	"\x1cREASON_CODE_WAITS_FOR_MIRROR\x10/\x12\"\n" +
-	"\x1eREASON_CODE_MIRROR_UNSUPPORTED\x100\x12!\n" +
-	"\x1dREASON_CODE_MIRROR_TAKEN_OVER\x101*\xb9\x03\n" +
+	"\x15REASON_CODE_DISK_FULL\x10%\x120\n" +
+	"\"REASON_CODE_ROLLOUT_AWAITS_SERVICE\x10&\x1a\bڥ\x19\x04\b\x04\x10\x03\x123\n" +
+	"%REASON_CODE_ROLLOUT_DEPENDENCY_FAILED\x10'\x1a\bڥ\x19\x04\b\x04\x10\x03\x12-\n" +
+	"\x1fREASON_CODE_ROLLOUT_UNAVAILABLE\x10(\x1a\bڥ\x19\x04\b\x04\x10\x03\x121\n" +
+	"#REASON_CODE_ROLLOUT_REQUESTS_FAILED\x10)\x1a\bڥ\x19\x04\b\x04\x10\x03\x12%\n" +
+	"\x17REASON_CODE_HOOK_FAILED\x10*\x1a\bڥ\x19\x04\b\x04\x10\x03\x12&\n" +
+	"\x18REASON_CODE_RUNTIME_DOWN\x10+\x1a\bڥ\x19\x04\b\x04\x10\x03\x12,\n" +
+	"\x1eREASON_CODE_ROLLOUT_NODE_FAULT\x10,\x1a\bڥ\x19\x04\b\x04\x10\x03\x12(\n" +
+	"\x1aREASON_CODE_FOLDER_MISSING\x10-\x1a\bڥ\x19\x04\b\x04\x10\x03\x12,\n" +
+	"\x1eREASON_CODE_WAITS_FOR_PROVIDER\x10.\x1a\bڥ\x19\x04\b\x04\x10\x03\x12*\n" +
+	"\x1cREASON_CODE_WAITS_FOR_MIRROR\x10/\x1a\bڥ\x19\x04\b\x04\x10\x03\x12,\n" +
+	"\x1eREASON_CODE_MIRROR_UNSUPPORTED\x100\x1a\bڥ\x19\x04\b\x04\x10\x03\x12+\n" +
+	"\x1dREASON_CODE_MIRROR_TAKEN_OVER\x101\x1a\bڥ\x19\x04\b\x04\x10\x03*\xc3\x03\n" +
 	"\n" +
 	"NodeFilter\x12\x1b\n" +
 	"\x17NODE_FILTER_UNSPECIFIED\x10\x00\x12\x16\n" +
@@ -2114,8 +2114,8 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"\x18NODE_FILTER_MAX_PER_NODE\x10\f\x12\x1d\n" +
 	"\x19NODE_FILTER_AGENT_VERSION\x10\r\x12\x16\n" +
 	"\x12NODE_FILTER_VOLUME\x10\x0e\x12\x17\n" +
-	"\x13NODE_FILTER_DEVICES\x10\x0f\x12\x16\n" +
-	"\x12NODE_FILTER_MIRROR\x10\x10*\x81\x01\n" +
+	"\x13NODE_FILTER_DEVICES\x10\x0f\x12 \n" +
+	"\x12NODE_FILTER_MIRROR\x10\x10\x1a\bڥ\x19\x04\b\x04\x10\x03*\x81\x01\n" +
 	"\x12RolloutConsequence\x12#\n" +
 	"\x1fROLLOUT_CONSEQUENCE_UNSPECIFIED\x10\x00\x12!\n" +
 	"\x1dROLLOUT_CONSEQUENCE_CONTINUES\x10\x01\x12#\n" +
@@ -2204,6 +2204,7 @@ func file_warren_v1_reason_proto_init() {
 	file_warren_v1_comparison_proto_init()
 	file_warren_v1_dependency_proto_init()
 	file_warren_v1_mirror_proto_init()
+	file_warren_v1_since_proto_init()
 	file_warren_v1_reason_proto_msgTypes[0].OneofWrappers = []any{
 		(*Reason_Placement)(nil),
 		(*Reason_Image)(nil),

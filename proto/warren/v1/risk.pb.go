@@ -489,10 +489,10 @@ var File_warren_v1_risk_proto protoreflect.FileDescriptor
 
 const file_warren_v1_risk_proto_rawDesc = "" +
 	"\n" +
-	"\x14warren/v1/risk.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15warren/v1/event.proto\"q\n" +
-	"\x13CheckClusterRequest\x12\"\n" +
-	"\amachine\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\amachine\x126\n" +
-	"\x06ignore\x18\x02 \x03(\x0e2\x14.warren.v1.RiskCauseB\b\xbaH\x05\x92\x01\x02\x10 R\x06ignore\"\xa0\x01\n" +
+	"\x14warren/v1/risk.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15warren/v1/event.proto\x1a\x15warren/v1/since.proto\"}\n" +
+	"\x13CheckClusterRequest\x12(\n" +
+	"\amachine\x18\x01 \x01(\tB\x0e\xbaH\x05r\x03\x18\x80\x02ҥ\x19\x02\b\x04R\amachine\x12<\n" +
+	"\x06ignore\x18\x02 \x03(\x0e2\x14.warren.v1.RiskCauseB\x0e\xbaH\x05\x92\x01\x02\x10 ҥ\x19\x02\b\x04R\x06ignore\"\xa0\x01\n" +
 	"\x14CheckClusterResponse\x123\n" +
 	"\bmachines\x18\x01 \x03(\v2\x17.warren.v1.MachineRisksR\bmachines\x129\n" +
 	"\n" +
@@ -522,20 +522,20 @@ const file_warren_v1_risk_proto_rawDesc = "" +
 	"\x17RISK_EFFECT_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14RISK_EFFECT_DEGRADED\x10\x01\x12\x1b\n" +
 	"\x17RISK_EFFECT_INTERRUPTED\x10\x02\x12\x14\n" +
-	"\x10RISK_EFFECT_DOWN\x10\x03*\x95\x02\n" +
-	"\tRiskCause\x12\x1a\n" +
-	"\x16RISK_CAUSE_UNSPECIFIED\x10\x00\x12\x13\n" +
-	"\x0fRISK_CAUSE_ROOM\x10\x01\x12\x15\n" +
-	"\x11RISK_CAUSE_VOLUME\x10\x02\x12\x14\n" +
-	"\x10RISK_CAUSE_IMAGE\x10\x03\x12\x17\n" +
-	"\x13RISK_CAUSE_REPLICAS\x10\x04\x12\x15\n" +
-	"\x11RISK_CAUSE_SINGLE\x10\x05\x12\x13\n" +
-	"\x0fRISK_CAUSE_WAIT\x10\x06\x12\x15\n" +
-	"\x11RISK_CAUSE_QUORUM\x10\a\x12\x16\n" +
-	"\x12RISK_CAUSE_INGRESS\x10\b\x12\x16\n" +
-	"\x12RISK_CAUSE_ADDRESS\x10\t\x12\x1e\n" +
+	"\x10RISK_EFFECT_DOWN\x10\x03*\xed\x02\n" +
+	"\tRiskCause\x12\"\n" +
+	"\x16RISK_CAUSE_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x12\x1b\n" +
+	"\x0fRISK_CAUSE_ROOM\x10\x01\x1a\x06ڥ\x19\x02\b\x04\x12\x1d\n" +
+	"\x11RISK_CAUSE_VOLUME\x10\x02\x1a\x06ڥ\x19\x02\b\x04\x12\x1c\n" +
+	"\x10RISK_CAUSE_IMAGE\x10\x03\x1a\x06ڥ\x19\x02\b\x04\x12\x1f\n" +
+	"\x13RISK_CAUSE_REPLICAS\x10\x04\x1a\x06ڥ\x19\x02\b\x04\x12\x1d\n" +
+	"\x11RISK_CAUSE_SINGLE\x10\x05\x1a\x06ڥ\x19\x02\b\x04\x12\x1b\n" +
+	"\x0fRISK_CAUSE_WAIT\x10\x06\x1a\x06ڥ\x19\x02\b\x04\x12\x1d\n" +
+	"\x11RISK_CAUSE_QUORUM\x10\a\x1a\x06ڥ\x19\x02\b\x04\x12\x1e\n" +
+	"\x12RISK_CAUSE_INGRESS\x10\b\x1a\x06ڥ\x19\x02\b\x04\x12\x1e\n" +
+	"\x12RISK_CAUSE_ADDRESS\x10\t\x1a\x06ڥ\x19\x02\b\x04\x12&\n" +
 	"\x1aRISK_CAUSE_MIRROR_DEGRADED\x10\n" +
-	"B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
+	"\x1a\x06ڥ\x19\x02\b\x04B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
 
 var (
 	file_warren_v1_risk_proto_rawDescOnce sync.Once
@@ -583,6 +583,7 @@ func file_warren_v1_risk_proto_init() {
 		return
 	}
 	file_warren_v1_event_proto_init()
+	file_warren_v1_since_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

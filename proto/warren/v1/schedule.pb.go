@@ -1615,7 +1615,7 @@ var File_warren_v1_schedule_proto protoreflect.FileDescriptor
 
 const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\n" +
-	"\x18warren/v1/schedule.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/service.proto\"\x92\x03\n" +
+	"\x18warren/v1/schedule.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/service.proto\x1a\x15warren/v1/since.proto\"\x92\x03\n" +
 	"\bSchedule\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12+\n" +
 	"\x04spec\x18\x02 \x01(\v2\x17.warren.v1.ScheduleSpecR\x04spec\x123\n" +
@@ -1671,7 +1671,7 @@ const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\xbaH\ar\x05\x10\x01\x18\xff\x01R\x06volume\x12\x1c\n" +
 	"\x04node\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04node\x12\x12\n" +
 	"\x04stop\x18\x03 \x01(\bR\x04stop\x12:\n" +
-	"\x06backup\x18\x04 \x01(\v2\x1a.warren.v1.ScheduledBackupB\x06\xbaH\x03\xc8\x01\x01R\x06backup\"\x98\x04\n" +
+	"\x06backup\x18\x04 \x01(\v2\x1a.warren.v1.ScheduledBackupB\x06\xbaH\x03\xc8\x01\x01R\x06backup\"\xac\x04\n" +
 	"\vScheduleRun\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x121\n" +
 	"\x06due_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05dueAt\x129\n" +
@@ -1690,13 +1690,13 @@ const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\n" +
 	"size_bytes\x18\f \x01(\x03R\tsizeBytes\x12\x12\n" +
 	"\x04node\x18\r \x01(\tR\x04node\x12\x17\n" +
-	"\adata_id\x18\x0e \x01(\tR\x06dataId\x12\x18\n" +
-	"\amanager\x18\x0f \x01(\tR\amanager\x12\x16\n" +
-	"\x06volume\x18\x10 \x01(\tR\x06volume\"\x95\x01\n" +
+	"\adata_id\x18\x0e \x01(\tR\x06dataId\x12\"\n" +
+	"\amanager\x18\x0f \x01(\tB\bҥ\x19\x04\b\x04\x10\x03R\amanager\x12 \n" +
+	"\x06volume\x18\x10 \x01(\tB\bҥ\x19\x04\b\x04\x10\x03R\x06volume\"\x9d\x01\n" +
 	"\x15CreateScheduleRequest\x123\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.warren.v1.ScheduleSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x17\n" +
-	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12.\n" +
-	"\rchosen_images\x18\x03 \x03(\tB\t\xbaH\x06\x92\x01\x03\x10\x90NR\fchosenImages\"e\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x126\n" +
+	"\rchosen_images\x18\x03 \x03(\tB\x11\xbaH\x06\x92\x01\x03\x10\x90Nҥ\x19\x04\b\x04\x10\x03R\fchosenImages\"e\n" +
 	"\x16CreateScheduleResponse\x12/\n" +
 	"\bschedule\x18\x01 \x01(\v2\x13.warren.v1.ScheduleR\bschedule\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"f\n" +
@@ -1711,11 +1711,11 @@ const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x04name\"F\n" +
 	"\x13GetScheduleResponse\x12/\n" +
-	"\bschedule\x18\x01 \x01(\v2\x13.warren.v1.ScheduleR\bschedule\"\x96\x01\n" +
+	"\bschedule\x18\x01 \x01(\v2\x13.warren.v1.ScheduleR\bschedule\"\x9e\x01\n" +
 	"\x15UpdateScheduleRequest\x123\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.warren.v1.ScheduleSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\x12.\n" +
-	"\rchosen_images\x18\x03 \x03(\tB\t\xbaH\x06\x92\x01\x03\x10\x90NR\fchosenImages\"e\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x126\n" +
+	"\rchosen_images\x18\x03 \x03(\tB\x11\xbaH\x06\x92\x01\x03\x10\x90Nҥ\x19\x04\b\x04\x10\x03R\fchosenImages\"e\n" +
 	"\x16UpdateScheduleResponse\x12/\n" +
 	"\bschedule\x18\x01 \x01(\v2\x13.warren.v1.ScheduleR\bschedule\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"4\n" +
@@ -1861,6 +1861,7 @@ func file_warren_v1_schedule_proto_init() {
 	file_warren_v1_access_proto_init()
 	file_warren_v1_meta_proto_init()
 	file_warren_v1_service_proto_init()
+	file_warren_v1_since_proto_init()
 	file_warren_v1_schedule_proto_msgTypes[3].OneofWrappers = []any{
 		(*ScheduleSpec_Job)(nil),
 		(*ScheduleSpec_ClusterBackup)(nil),

@@ -1310,7 +1310,7 @@ var File_warren_v1_secret_proto protoreflect.FileDescriptor
 
 const file_warren_v1_secret_proto_rawDesc = "" +
 	"\n" +
-	"\x16warren/v1/secret.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\"\x8e\x01\n" +
+	"\x16warren/v1/secret.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\x1a\x15warren/v1/since.proto\"\x8e\x01\n" +
 	"\x06Secret\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12)\n" +
 	"\x04spec\x18\x02 \x01(\v2\x15.warren.v1.SecretSpecR\x04spec\x124\n" +
@@ -1336,7 +1336,7 @@ const file_warren_v1_secret_proto_rawDesc = "" +
 	"created_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x1d\n" +
 	"\n" +
 	"size_bytes\x18\x03 \x01(\rR\tsizeBytes\x12\x0e\n" +
-	"\x02by\x18\x04 \x01(\tR\x02by\"\x8c\x03\n" +
+	"\x02by\x18\x04 \x01(\tR\x02by\"\xa1\x03\n" +
 	"\tSecretUse\x123\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x15.warren.v1.SecretKindB\b\xbaH\x05\x82\x01\x02\x10\x01R\x04kind\x12\x1d\n" +
 	"\x04name\x18\x02 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18@R\x04name\x12 \n" +
@@ -1349,8 +1349,8 @@ const file_warren_v1_secret_proto_rawDesc = "" +
 	"\x06signal\x18\t \x01(\tB\a\xbaH\x04r\x02\x18\x10R\x06signal\x12\x18\n" +
 	"\aversion\x18\n" +
 	" \x01(\x04R\aversion\x12\x16\n" +
-	"\x06pinned\x18\v \x01(\bR\x06pinned\x12\x12\n" +
-	"\x04step\x18\f \x01(\rR\x04step\"y\n" +
+	"\x06pinned\x18\v \x01(\bR\x06pinned\x12'\n" +
+	"\x04step\x18\f \x01(\rB\x13ҥ\x19\x0f\b\x04\x10\x01\x1a\tpre_startR\x04step\"y\n" +
 	"\vSecretEntry\x12)\n" +
 	"\x06secret\x18\x01 \x01(\v2\x11.warren.v1.SecretR\x06secret\x12\x1a\n" +
 	"\bservices\x18\x02 \x03(\tR\bservices\x12#\n" +
@@ -1400,15 +1400,15 @@ const file_warren_v1_secret_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xff\x01R\x04name\"A\n" +
 	"\x14DeleteSecretResponse\x12)\n" +
-	"\x06secret\x18\x01 \x01(\v2\x11.warren.v1.SecretR\x06secret*\xad\x01\n" +
+	"\x06secret\x18\x01 \x01(\v2\x11.warren.v1.SecretR\x06secret*\xd7\x01\n" +
 	"\n" +
 	"SecretKind\x12\x1b\n" +
 	"\x17SECRET_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12SECRET_KIND_SECRET\x10\x01\x12\x16\n" +
 	"\x12SECRET_KIND_CONFIG\x10\x02\x12\x1e\n" +
 	"\x1aSECRET_KIND_REGISTRY_LOGIN\x10\x03\x12\x1b\n" +
-	"\x17SECRET_KIND_SHARED_FILE\x10\x04\x12\x15\n" +
-	"\x11SECRET_KIND_FILES\x10\x05*\x9c\x01\n" +
+	"\x17SECRET_KIND_SHARED_FILE\x10\x04\x12?\n" +
+	"\x11SECRET_KIND_FILES\x10\x05\x1a(ڥ\x19$\b\x04\x10\x01\x1a\x1efiles that travel with a stack*\x9c\x01\n" +
 	"\x12SecretChangeAction\x12$\n" +
 	" SECRET_CHANGE_ACTION_UNSPECIFIED\x10\x00\x12 \n" +
 	"\x1cSECRET_CHANGE_ACTION_RESTART\x10\x01\x12\x1f\n" +
@@ -1520,6 +1520,7 @@ func file_warren_v1_secret_proto_init() {
 	}
 	file_warren_v1_access_proto_init()
 	file_warren_v1_meta_proto_init()
+	file_warren_v1_since_proto_init()
 	file_warren_v1_secret_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -639,7 +639,8 @@ type Service struct {
 	KeepsClients bool `protobuf:"varint,20,opt,name=keeps_clients,json=keepsClients,proto3" json:"keeps_clients,omitempty"`
 	// The latest revisions whose programs have succeeded, if another service waits for this service to
 	// complete. They do not run again. The rollout loop writes it. For a job, the API writes it when the
-	// next run starts, and only rollbacks skip such a run.
+	// next run starts, and only rollbacks skip such a run. Before format 4, only jobs have it, whose
+	// skipped runs are recorded as complete.
 	SucceededRevisions []uint64 `protobuf:"varint,21,rep,packed,name=succeeded_revisions,json=succeededRevisions,proto3" json:"succeeded_revisions,omitempty"`
 	// Web requests decide about rollouts, unless the update policy says otherwise. Managers of earlier
 	// versions did not set this in new services.
@@ -5151,7 +5152,7 @@ var File_warren_v1_service_proto protoreflect.FileDescriptor
 
 const file_warren_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/service.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1awarren/v1/comparison.proto\x1a\x19warren/v1/condition.proto\x1a\x19warren/v1/container.proto\x1a\x1awarren/v1/dependency.proto\x1a\x13warren/v1/job.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x14warren/v1/task.proto\"\x9b\b\n" +
+	"\x17warren/v1/service.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1awarren/v1/comparison.proto\x1a\x19warren/v1/condition.proto\x1a\x19warren/v1/container.proto\x1a\x1awarren/v1/dependency.proto\x1a\x13warren/v1/job.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x15warren/v1/since.proto\x1a\x14warren/v1/task.proto\"\xd6\b\n" +
 	"\aService\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12*\n" +
 	"\x04spec\x18\x02 \x01(\v2\x16.warren.v1.ServiceSpecR\x04spec\x12\x1a\n" +
@@ -5176,36 +5177,36 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x0erevision_ports\x18\x11 \x03(\v2\x18.warren.v1.RevisionPortsR\rrevisionPorts\x12#\n" +
 	"\rtemplate_kept\x18\x12 \x01(\bR\ftemplateKept\x12<\n" +
 	"\rimage_updates\x18\x13 \x01(\v2\x17.warren.v1.ImageUpdatesR\fimageUpdates\x12#\n" +
-	"\rkeeps_clients\x18\x14 \x01(\bR\fkeepsClients\x12/\n" +
-	"\x13succeeded_revisions\x18\x15 \x03(\x04R\x12succeededRevisions\x12'\n" +
-	"\x0fchecks_requests\x18\x16 \x01(\bR\x0echecksRequests\x12K\n" +
-	"\x12request_comparison\x18\x17 \x01(\v2\x1c.warren.v1.RequestComparisonR\x11requestComparison\x128\n" +
-	"\vmaintenance\x18\x18 \x01(\v2\x16.warren.v1.MaintenanceR\vmaintenance\"\xbe\x03\n" +
+	"\rkeeps_clients\x18\x14 \x01(\bR\fkeepsClients\x129\n" +
+	"\x13succeeded_revisions\x18\x15 \x03(\x04B\bҥ\x19\x04\b\x04\x10\x03R\x12succeededRevisions\x121\n" +
+	"\x0fchecks_requests\x18\x16 \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\x0echecksRequests\x12U\n" +
+	"\x12request_comparison\x18\x17 \x01(\v2\x1c.warren.v1.RequestComparisonB\bҥ\x19\x04\b\x04\x10\x03R\x11requestComparison\x12U\n" +
+	"\vmaintenance\x18\x18 \x01(\v2\x16.warren.v1.MaintenanceB\x1bҥ\x19\x17\b\x04\x10\x01\x1a\x11maintenance pagesR\vmaintenance\"\xe6\x03\n" +
 	"\fImageUpdates\x12+\n" +
 	"\x05newer\x18\x01 \x03(\v2\x15.warren.v1.NewerImageR\x05newer\x12#\n" +
 	"\rchecked_image\x18\x02 \x01(\tR\fcheckedImage\x12\x14\n" +
 	"\x05image\x18\x03 \x01(\tR\x05image\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x04R\brevision\x12.\n" +
-	"\x06failed\x18\x05 \x03(\v2\x16.warren.v1.FailedImageR\x06failed\x12/\n" +
-	"\acurrent\x18\x06 \x01(\v2\x15.warren.v1.NewerImageR\acurrent\x12A\n" +
-	"\x0eoutdated_since\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\routdatedSince\x12@\n" +
-	"\x0echeck_obstacle\x18\b \x01(\v2\x19.warren.v1.UpdateObstacleR\rcheckObstacle\x12D\n" +
-	"\x10install_obstacle\x18\t \x01(\v2\x19.warren.v1.UpdateObstacleR\x0finstallObstacle\"\xa2\x02\n" +
-	"\x0eUpdateObstacle\x121\n" +
-	"\x04code\x18\x01 \x01(\x0e2\x1d.warren.v1.UpdateObstacleCodeR\x04code\x12\x14\n" +
-	"\x05image\x18\x02 \x01(\tR\x05image\x12\x18\n" +
-	"\aservice\x18\x03 \x01(\tR\aservice\x12\x12\n" +
-	"\x04text\x18\x04 \x01(\tR\x04text\x120\n" +
-	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
-	"\x05until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x125\n" +
-	"\balert_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\aalertAt\"\xc9\x02\n" +
+	"\x06failed\x18\x05 \x03(\v2\x16.warren.v1.FailedImageR\x06failed\x129\n" +
+	"\acurrent\x18\x06 \x01(\v2\x15.warren.v1.NewerImageB\bҥ\x19\x04\b\x04\x10\x03R\acurrent\x12K\n" +
+	"\x0eoutdated_since\x18\a \x01(\v2\x1a.google.protobuf.TimestampB\bҥ\x19\x04\b\x04\x10\x03R\routdatedSince\x12J\n" +
+	"\x0echeck_obstacle\x18\b \x01(\v2\x19.warren.v1.UpdateObstacleB\bҥ\x19\x04\b\x04\x10\x03R\rcheckObstacle\x12N\n" +
+	"\x10install_obstacle\x18\t \x01(\v2\x19.warren.v1.UpdateObstacleB\bҥ\x19\x04\b\x04\x10\x03R\x0finstallObstacle\"\xda\x02\n" +
+	"\x0eUpdateObstacle\x129\n" +
+	"\x04code\x18\x01 \x01(\x0e2\x1d.warren.v1.UpdateObstacleCodeB\x06ҥ\x19\x02\b\x04R\x04code\x12\x1c\n" +
+	"\x05image\x18\x02 \x01(\tB\x06ҥ\x19\x02\b\x04R\x05image\x12 \n" +
+	"\aservice\x18\x03 \x01(\tB\x06ҥ\x19\x02\b\x04R\aservice\x12\x1a\n" +
+	"\x04text\x18\x04 \x01(\tB\x06ҥ\x19\x02\b\x04R\x04text\x128\n" +
+	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\x05since\x128\n" +
+	"\x05until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\x05until\x12=\n" +
+	"\balert_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\aalertAt\"\xd3\x02\n" +
 	"\n" +
 	"NewerImage\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x1c\n" +
 	"\tplatforms\x18\x02 \x03(\tR\tplatforms\x125\n" +
 	"\bbuilt_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\abuiltAt\x125\n" +
-	"\bfound_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\afoundAt\x12U\n" +
-	"\x10platform_digests\x18\x05 \x03(\v2*.warren.v1.NewerImage.PlatformDigestsEntryR\x0fplatformDigests\x1aB\n" +
+	"\bfound_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\afoundAt\x12_\n" +
+	"\x10platform_digests\x18\x05 \x03(\v2*.warren.v1.NewerImage.PlatformDigestsEntryB\bҥ\x19\x04\b\x04\x10\x03R\x0fplatformDigests\x1aB\n" +
 	"\x14PlatformDigestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"i\n" +
@@ -5216,7 +5217,7 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\rRevisionPorts\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12.\n" +
 	"\x05ports\x18\x02 \x03(\v2\x18.warren.v1.PublishedPortR\x05ports\x12(\n" +
-	"\x06routes\x18\x03 \x03(\v2\x10.warren.v1.RouteR\x06routes\"\xcd\x05\n" +
+	"\x06routes\x18\x03 \x03(\v2\x10.warren.v1.RouteR\x06routes\"\xd7\x05\n" +
 	"\aRollout\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x04R\x02to\x12-\n" +
@@ -5239,21 +5240,21 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\n" +
 	"keep_until\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampR\tkeepUntil\x12)\n" +
 	"\x06reason\x18\x10 \x01(\v2\x11.warren.v1.ReasonR\x06reason\x12?\n" +
-	"\rmissing_since\x18\x11 \x01(\v2\x1a.google.protobuf.TimestampR\fmissingSince\x123\n" +
-	"\aawaited\x18\x12 \x03(\v2\x19.warren.v1.AwaitedServiceR\aawaited\"F\n" +
-	"\x0eAwaitedService\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\xf1\x01\n" +
+	"\rmissing_since\x18\x11 \x01(\v2\x1a.google.protobuf.TimestampR\fmissingSince\x12=\n" +
+	"\aawaited\x18\x12 \x03(\v2\x19.warren.v1.AwaitedServiceB\bҥ\x19\x04\b\x04\x10\x03R\aawaited\"V\n" +
+	"\x0eAwaitedService\x12 \n" +
+	"\aservice\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x04R\aservice\x12\"\n" +
+	"\brevision\x18\x02 \x01(\x04B\x06ҥ\x19\x02\b\x04R\brevision\"\x85\x02\n" +
 	"\rRolloutOrders\x12\x16\n" +
 	"\x06paused\x18\x01 \x01(\bR\x06paused\x12\x18\n" +
 	"\aresumes\x18\x02 \x01(\x04R\aresumes\x12\x1a\n" +
 	"\bpromotes\x18\x03 \x01(\x04R\bpromotes\x12\x0e\n" +
-	"\x02by\x18\x04 \x01(\tR\x02by\x129\n" +
-	"\toverrides\x18\x05 \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\x12G\n" +
-	"\x11accepted_rollback\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x10acceptedRollback\"X\n" +
-	"\x10RolloutOverrides\x12\"\n" +
-	"\fdependencies\x18\x01 \x01(\bR\fdependencies\x12 \n" +
-	"\vunavailable\x18\x02 \x01(\bR\vunavailable\"o\n" +
+	"\x02by\x18\x04 \x01(\tR\x02by\x12C\n" +
+	"\toverrides\x18\x05 \x01(\v2\x1b.warren.v1.RolloutOverridesB\bҥ\x19\x04\b\x04\x10\x03R\toverrides\x12Q\n" +
+	"\x11accepted_rollback\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampB\bҥ\x19\x04\b\x04\x10\x03R\x10acceptedRollback\"h\n" +
+	"\x10RolloutOverrides\x12*\n" +
+	"\fdependencies\x18\x01 \x01(\bB\x06ҥ\x19\x02\b\x04R\fdependencies\x12(\n" +
+	"\vunavailable\x18\x02 \x01(\bB\x06ҥ\x19\x02\b\x04R\vunavailable\"o\n" +
 	"\x0fServiceEndpoint\x12\x10\n" +
 	"\x03vip\x18\x01 \x01(\tR\x03vip\x12.\n" +
 	"\x05ports\x18\x02 \x03(\v2\x18.warren.v1.PublishedPortR\x05ports\x12\x1a\n" +
@@ -5264,17 +5265,19 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x06target\x18\x03 \x01(\rR\x06target\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12!\n" +
-	"\fkeeps_client\x18\x06 \x01(\bR\vkeepsClient\"\xfa\b\n" +
+	"\fkeeps_client\x18\x06 \x01(\bR\vkeepsClient\"\xd1\t\n" +
 	"\vServiceSpec\x12\x1b\n" +
 	"\x04name\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18?R\x04name\x12U\n" +
 	"\x06labels\x18\x02 \x03(\v2\".warren.v1.ServiceSpec.LabelsEntryB\x19\xbaH\x16\x9a\x01\x13\x10\x80\x02\"\ar\x05\x10\x01\x18\x80\x02*\x05r\x03\x18\x80 R\x06labels\x12;\n" +
 	"\n" +
 	"replicated\x18\x03 \x01(\v2\x19.warren.v1.ReplicatedModeH\x00R\n" +
 	"replicated\x12/\n" +
-	"\x06global\x18\x04 \x01(\v2\x15.warren.v1.GlobalModeH\x00R\x06global\x12E\n" +
-	"\x0ereplicated_job\x18\r \x01(\v2\x1c.warren.v1.ReplicatedJobModeH\x00R\rreplicatedJob\x129\n" +
+	"\x06global\x18\x04 \x01(\v2\x15.warren.v1.GlobalModeH\x00R\x06global\x12U\n" +
+	"\x0ereplicated_job\x18\r \x01(\v2\x1c.warren.v1.ReplicatedJobModeB\x0eҥ\x19\n" +
+	"\b\x02\x10\x01\x1a\x04jobsH\x00R\rreplicatedJob\x12I\n" +
 	"\n" +
-	"global_job\x18\x0e \x01(\v2\x18.warren.v1.GlobalJobModeH\x00R\tglobalJob\x12/\n" +
+	"global_job\x18\x0e \x01(\v2\x18.warren.v1.GlobalJobModeB\x0eҥ\x19\n" +
+	"\b\x02\x10\x01\x1a\x04jobsH\x00R\tglobalJob\x12/\n" +
 	"\x04task\x18\x05 \x01(\v2\x13.warren.v1.TaskSpecB\x06\xbaH\x03\xc8\x01\x01R\x04task\x122\n" +
 	"\tplacement\x18\x06 \x01(\v2\x14.warren.v1.PlacementR\tplacement\x12/\n" +
 	"\x06update\x18\a \x01(\v2\x17.warren.v1.UpdatePolicyR\x06update\x12B\n" +
@@ -5285,30 +5288,30 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\tnode_loss\x18\v \x01(\v2\x19.warren.v1.NodeLossPolicyR\bnodeLoss\x12>\n" +
 	"\n" +
 	"depends_on\x18\f \x03(\v2\x15.warren.v1.DependencyB\b\xbaH\x05\x92\x01\x02\x10@R\tdependsOn\x12&\n" +
-	"\x03job\x18\x0f \x01(\v2\x14.warren.v1.JobPolicyR\x03job\x123\n" +
-	"\x06routes\x18\x10 \x03(\v2\x10.warren.v1.RouteB\t\xbaH\x06\x92\x01\x03\x10\x80\x02R\x06routes\x12(\n" +
+	"\x03job\x18\x0f \x01(\v2\x14.warren.v1.JobPolicyR\x03job\x12C\n" +
+	"\x06routes\x18\x10 \x03(\v2\x10.warren.v1.RouteB\x19\xbaH\x06\x92\x01\x03\x10\x80\x02ҥ\x19\f\b\x02\x10\x01\x1a\x06routesR\x06routes\x12(\n" +
 	"\x06alerts\x18\x11 \x03(\tB\x10\xbaH\r\x92\x01\n" +
 	"\x102\"\x06r\x04\x10\x01\x18?R\x06alerts\x126\n" +
 	"\vauto_update\x18\x12 \x01(\v2\x15.warren.v1.AutoUpdateR\n" +
-	"autoUpdate\x12B\n" +
-	"\fshared_auths\x18\x13 \x03(\v2\x15.warren.v1.SharedAuthB\b\xbaH\x05\x92\x01\x02\x10 R\vsharedAuths\x1a9\n" +
+	"autoUpdate\x12i\n" +
+	"\fshared_auths\x18\x13 \x03(\v2\x15.warren.v1.SharedAuthB/\xbaH\x05\x92\x01\x02\x10 ҥ\x19#\b\x04\x10\x02\x1a\x1dforward auth for other stacksR\vsharedAuths\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\r\n" +
-	"\x04mode\x12\x05\xbaH\x02\b\x01\"\xdc\x01\n" +
+	"\x04mode\x12\x05\xbaH\x02\b\x01\"\xbf\x02\n" +
 	"\n" +
 	"AutoUpdate\x12:\n" +
 	"\x05level\x18\x01 \x01(\x0e2\x1a.warren.v1.AutoUpdateLevelB\b\xbaH\x05\x82\x01\x02\x10\x01R\x05level\x12 \n" +
-	"\x06window\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x06window\x12C\n" +
-	"\amin_age\x18\x03 \x01(\v2\x19.google.protobuf.DurationB\x0f\xbaH\f\xaa\x01\t\"\x05\b\x80\xe7\x84\x0f2\x00R\x06minAge\x12+\n" +
-	"\fpinned_image\x18\x04 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\vpinnedImage\"\x8d\x01\n" +
+	"\x06window\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\x06window\x12b\n" +
+	"\amin_age\x18\x03 \x01(\v2\x19.google.protobuf.DurationB.\xbaH\f\xaa\x01\t\"\x05\b\x80\xe7\x84\x0f2\x00ҥ\x19\x1b\b\x04\x10\x01\x1a\x15--auto-update-min-ageR\x06minAge\x12o\n" +
+	"\fpinned_image\x18\x04 \x01(\tBL\xbaH\x05r\x03\x18\x80\bҥ\x19@\b\x04\x10\x02\x1a:suspending the automatic updates of an image with a digestR\vpinnedImage\"\x8d\x01\n" +
 	"\x0eNodeLossPolicy\x12;\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x19.warren.v1.NodeLossActionB\b\xbaH\x05\x82\x01\x02\x10\x01R\x06action\x12>\n" +
-	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x0f\xbaH\f\xaa\x01\t\"\x05\b\x80\xe7\x84\x0f2\x00R\x04wait\"\xb7\x01\n" +
+	"\x04wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x0f\xbaH\f\xaa\x01\t\"\x05\b\x80\xe7\x84\x0f2\x00R\x04wait\"\xd0\x01\n" +
 	"\x11NetworkAttachment\x12#\n" +
 	"\anetwork\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18?R\anetwork\x12O\n" +
-	"\aaliases\x18\x02 \x03(\tB5\xbaH2\x92\x01/\x10 \"+r)2'^[a-z0-9]([a-z0-9_.-]{0,251}[a-z0-9])?$R\aaliases\x12,\n" +
-	"\taddresses\x18\x03 \x03(\tB\x0e\xbaH\v\x92\x01\b\x10\b\"\x04r\x02\x18@R\taddresses\"{\n" +
+	"\aaliases\x18\x02 \x03(\tB5\xbaH2\x92\x01/\x10 \"+r)2'^[a-z0-9]([a-z0-9_.-]{0,251}[a-z0-9])?$R\aaliases\x12E\n" +
+	"\taddresses\x18\x03 \x03(\tB'\xbaH\v\x92\x01\b\x10\b\"\x04r\x02\x18@ҥ\x19\x15\b\x04\x10\x01\x1a\x0ffixed addressesR\taddresses\"{\n" +
 	"\fEndpointSpec\x125\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x17.warren.v1.EndpointModeB\b\xbaH\x05\x82\x01\x02\x10\x01R\x04mode\x124\n" +
 	"\x05ports\x18\x02 \x03(\v2\x13.warren.v1.PortSpecB\t\xbaH\x06\x92\x01\x03\x10\x80\x02R\x05ports\"7\n" +
@@ -5321,7 +5324,7 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x06spread\x18\x02 \x03(\tB.\xbaH+\x92\x01(\x10\b\"$r\"2 ^(node|engine)\\.labels\\.[^=\\s]+$R\x06spread\x121\n" +
 	"\x15max_replicas_per_node\x18\x03 \x01(\rR\x12maxReplicasPerNode\x12A\n" +
 	"\tplatforms\x18\x04 \x03(\tB#\xbaH \x92\x01\x1d\x10\x10\"\x19r\x172\x15^[a-z0-9]+/[a-z0-9]+$R\tplatforms\x12Z\n" +
-	"\x0fimage_platforms\x18\x05 \x03(\tB1\xbaH.\x92\x01+\x10@\"'r%2#^[a-z0-9]+/[a-z0-9]+(/[a-z0-9.]+)?$R\x0eimagePlatforms\"\xb1\x06\n" +
+	"\x0fimage_platforms\x18\x05 \x03(\tB1\xbaH.\x92\x01+\x10@\"'r%2#^[a-z0-9]+/[a-z0-9]+(/[a-z0-9.]+)?$R\x0eimagePlatforms\"\xb9\x06\n" +
 	"\fUpdatePolicy\x12+\n" +
 	"\vparallelism\x18\x01 \x01(\rB\t\xbaH\x06*\x04\x18\xa0\x8d\x06R\vparallelism\x12?\n" +
 	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x0e\xbaH\v\xaa\x01\b\"\x04\b\x80\xa3\x052\x00R\x05delay\x126\n" +
@@ -5336,12 +5339,12 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x06canary\x18\n" +
 	" \x03(\v2\x15.warren.v1.CanaryStepB\b\xbaH\x05\x92\x01\x02\x10 R\x06canary\x12=\n" +
 	"\x04keep\x18\v \x01(\v2\x19.google.protobuf.DurationB\x0e\xbaH\v\xaa\x01\b\"\x04\b\x80\xf5$2\x00R\x04keep\x12\x16\n" +
-	"\x06manual\x18\f \x01(\bR\x06manual\x12F\n" +
-	"\rrequest_check\x18\r \x01(\x0e2\x17.warren.v1.RequestCheckB\b\xbaH\x05\x82\x01\x02\x10\x01R\frequestCheck\"n\n" +
+	"\x06manual\x18\f \x01(\bR\x06manual\x12N\n" +
+	"\rrequest_check\x18\r \x01(\x0e2\x17.warren.v1.RequestCheckB\x10\xbaH\x05\x82\x01\x02\x10\x01ҥ\x19\x04\b\x04\x10\x03R\frequestCheck\"n\n" +
 	"\n" +
 	"CanaryStep\x12!\n" +
 	"\x06weight\x18\x01 \x01(\rB\t\xbaH\x06*\x04\x18d(\x01R\x06weight\x12=\n" +
-	"\x04hold\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x0e\xbaH\v\xaa\x01\b\"\x04\b\x80\xf5$2\x00R\x04hold\"\xb8\x03\n" +
+	"\x04hold\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x0e\xbaH\v\xaa\x01\b\"\x04\b\x80\xf5$2\x00R\x04hold\"\xcd\x03\n" +
 	"\bRevision\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x1d\n" +
 	"\n" +
@@ -5356,8 +5359,8 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x0fimage_platforms\x18\t \x03(\tR\x0eimagePlatforms\x12!\n" +
 	"\fchosen_image\x18\n" +
 	" \x01(\tR\vchosenImage\x12\x1b\n" +
-	"\trights_of\x18\v \x01(\tR\brightsOf\x12-\n" +
-	"\x05steps\x18\f \x01(\v2\x17.warren.v1.StepProgressR\x05steps\"\xa1\x01\n" +
+	"\trights_of\x18\v \x01(\tR\brightsOf\x12B\n" +
+	"\x05steps\x18\f \x01(\v2\x17.warren.v1.StepProgressB\x13ҥ\x19\x0f\b\x04\x10\x01\x1a\tpre_startR\x05steps\"\xa1\x01\n" +
 	"\x0eRolloutOutcome\x12-\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x17.warren.v1.RolloutStateR\x05state\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12*\n" +
@@ -5394,10 +5397,10 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\x126\n" +
 	"\bprogress\x18\x02 \x01(\v2\x1a.warren.v1.ServiceProgressR\bprogress\x12!\n" +
 	"\fipv6_address\x18\x03 \x01(\tR\vipv6Address\x122\n" +
-	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\"z\n" +
+	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\x82\x01\n" +
 	"\x14CreateServiceRequest\x122\n" +
-	"\x04spec\x18\x01 \x01(\v2\x16.warren.v1.ServiceSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12.\n" +
-	"\rchosen_images\x18\x02 \x03(\tB\t\xbaH\x06\x92\x01\x03\x10\x90NR\fchosenImages\"a\n" +
+	"\x04spec\x18\x01 \x01(\v2\x16.warren.v1.ServiceSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x126\n" +
+	"\rchosen_images\x18\x02 \x03(\tB\x11\xbaH\x06\x92\x01\x03\x10\x90Nҥ\x19\x04\b\x04\x10\x03R\fchosenImages\"a\n" +
 	"\x15CreateServiceResponse\x12,\n" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"e\n" +
@@ -5412,16 +5415,16 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"C\n" +
 	"\x12GetServiceResponse\x12-\n" +
-	"\x05entry\x18\x01 \x01(\v2\x17.warren.v1.ServiceEntryR\x05entry\"\xb1\x02\n" +
+	"\x05entry\x18\x01 \x01(\v2\x17.warren.v1.ServiceEntryR\x05entry\"\xc3\x02\n" +
 	"\x14UpdateServiceRequest\x12\x1c\n" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\x122\n" +
 	"\x04spec\x18\x02 \x01(\v2\x16.warren.v1.ServiceSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x17\n" +
 	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12)\n" +
-	"\x10record_unchanged\x18\x05 \x01(\bR\x0frecordUnchanged\x129\n" +
-	"\toverrides\x18\x06 \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\x12.\n" +
-	"\rchosen_images\x18\a \x03(\tB\t\xbaH\x06\x92\x01\x03\x10\x90NR\fchosenImages\"\x8d\x01\n" +
+	"\x10record_unchanged\x18\x05 \x01(\bR\x0frecordUnchanged\x12C\n" +
+	"\toverrides\x18\x06 \x01(\v2\x1b.warren.v1.RolloutOverridesB\bҥ\x19\x04\b\x04\x10\x03R\toverrides\x126\n" +
+	"\rchosen_images\x18\a \x03(\tB\x11\xbaH\x06\x92\x01\x03\x10\x90Nҥ\x19\x04\b\x04\x10\x03R\fchosenImages\"\x8d\x01\n" +
 	"\x15UpdateServiceResponse\x12,\n" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12*\n" +
@@ -5460,21 +5463,20 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"D\n" +
 	"\x14PauseRolloutResponse\x12,\n" +
-	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\"o\n" +
+	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\"y\n" +
 	"\x14ResumeRolloutRequest\x12\x1c\n" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
-	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\x129\n" +
-	"\toverrides\x18\x02 \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\"E\n" +
+	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\x12C\n" +
+	"\toverrides\x18\x02 \x01(\v2\x1b.warren.v1.RolloutOverridesB\bҥ\x19\x04\b\x04\x10\x03R\toverrides\"E\n" +
 	"\x15ResumeRolloutResponse\x12,\n" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\"5\n" +
 	"\x15PromoteRolloutRequest\x12\x1c\n" +
 	"\x03ref\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"F\n" +
 	"\x16PromoteRolloutResponse\x12,\n" +
-	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\"5\n" +
-	"\x15AcceptRollbackRequest\x12\x1c\n" +
-	"\x03ref\x18\x01 \x01(\tB\n" +
-	"\xbaH\ar\x05\x10\x01\x18\x80\x02R\x03ref\"F\n" +
+	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\";\n" +
+	"\x15AcceptRollbackRequest\x12\"\n" +
+	"\x03ref\x18\x01 \x01(\tB\x10\xbaH\ar\x05\x10\x01\x18\x80\x02ҥ\x19\x02\b\x04R\x03ref\"F\n" +
 	"\x16AcceptRollbackResponse\x12,\n" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\"7\n" +
 	"\x17RebalanceServiceRequest\x12\x1c\n" +
@@ -5512,25 +5514,25 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\v2\x12.warren.v1.ServiceR\aservice\x126\n" +
 	"\bprogress\x18\x02 \x01(\v2\x1a.warren.v1.ServiceProgressR\bprogress\x12\x18\n" +
 	"\aremoved\x18\x03 \x01(\bR\aremoved\x122\n" +
-	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition*\x99\x05\n" +
-	"\x12UpdateObstacleCode\x12$\n" +
-	" UPDATE_OBSTACLE_CODE_UNSPECIFIED\x10\x00\x12(\n" +
-	"$UPDATE_OBSTACLE_CODE_REGISTRY_FAILED\x10\x01\x12\x1f\n" +
-	"\x1bUPDATE_OBSTACLE_CODE_DENIED\x10\x02\x12$\n" +
-	" UPDATE_OBSTACLE_CODE_TAG_MISSING\x10\x03\x12(\n" +
-	"$UPDATE_OBSTACLE_CODE_TAGS_NOT_LISTED\x10\x04\x12+\n" +
-	"'UPDATE_OBSTACLE_CODE_TAG_NOT_COMPARABLE\x10\x05\x12\x1f\n" +
-	"\x1bUPDATE_OBSTACLE_CODE_PINNED\x10\x06\x12 \n" +
-	"\x1cUPDATE_OBSTACLE_CODE_MIN_AGE\x10\a\x12\x1f\n" +
-	"\x1bUPDATE_OBSTACLE_CODE_WINDOW\x10\b\x12'\n" +
-	"#UPDATE_OBSTACLE_CODE_AWAITS_SERVICE\x10\t\x12*\n" +
+	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition*\x99\x06\n" +
+	"\x12UpdateObstacleCode\x12,\n" +
+	" UPDATE_OBSTACLE_CODE_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x120\n" +
+	"$UPDATE_OBSTACLE_CODE_REGISTRY_FAILED\x10\x01\x1a\x06ڥ\x19\x02\b\x04\x12'\n" +
+	"\x1bUPDATE_OBSTACLE_CODE_DENIED\x10\x02\x1a\x06ڥ\x19\x02\b\x04\x12,\n" +
+	" UPDATE_OBSTACLE_CODE_TAG_MISSING\x10\x03\x1a\x06ڥ\x19\x02\b\x04\x120\n" +
+	"$UPDATE_OBSTACLE_CODE_TAGS_NOT_LISTED\x10\x04\x1a\x06ڥ\x19\x02\b\x04\x123\n" +
+	"'UPDATE_OBSTACLE_CODE_TAG_NOT_COMPARABLE\x10\x05\x1a\x06ڥ\x19\x02\b\x04\x12'\n" +
+	"\x1bUPDATE_OBSTACLE_CODE_PINNED\x10\x06\x1a\x06ڥ\x19\x02\b\x04\x12(\n" +
+	"\x1cUPDATE_OBSTACLE_CODE_MIN_AGE\x10\a\x1a\x06ڥ\x19\x02\b\x04\x12'\n" +
+	"\x1bUPDATE_OBSTACLE_CODE_WINDOW\x10\b\x1a\x06ڥ\x19\x02\b\x04\x12/\n" +
+	"#UPDATE_OBSTACLE_CODE_AWAITS_SERVICE\x10\t\x1a\x06ڥ\x19\x02\b\x04\x122\n" +
 	"&UPDATE_OBSTACLE_CODE_DEPENDENCY_FAILED\x10\n" +
-	"\x12.\n" +
-	"*UPDATE_OBSTACLE_CODE_MIGRATION_NOT_UPDATED\x10\v\x12)\n" +
-	"%UPDATE_OBSTACLE_CODE_PLATFORM_MISSING\x10\f\x12%\n" +
-	"!UPDATE_OBSTACLE_CODE_IMAGE_FAILED\x10\r\x12'\n" +
-	"#UPDATE_OBSTACLE_CODE_IMAGES_DELETED\x10\x0e\x121\n" +
-	"-UPDATE_OBSTACLE_CODE_PUSHED_WITH_FEWER_RIGHTS\x10\x0f*\xb6\x01\n" +
+	"\x1a\x06ڥ\x19\x02\b\x04\x126\n" +
+	"*UPDATE_OBSTACLE_CODE_MIGRATION_NOT_UPDATED\x10\v\x1a\x06ڥ\x19\x02\b\x04\x121\n" +
+	"%UPDATE_OBSTACLE_CODE_PLATFORM_MISSING\x10\f\x1a\x06ڥ\x19\x02\b\x04\x12-\n" +
+	"!UPDATE_OBSTACLE_CODE_IMAGE_FAILED\x10\r\x1a\x06ڥ\x19\x02\b\x04\x12/\n" +
+	"#UPDATE_OBSTACLE_CODE_IMAGES_DELETED\x10\x0e\x1a\x06ڥ\x19\x02\b\x04\x129\n" +
+	"-UPDATE_OBSTACLE_CODE_PUSHED_WITH_FEWER_RIGHTS\x10\x0f\x1a\x06ڥ\x19\x02\b\x04*\xb6\x01\n" +
 	"\fRolloutState\x12\x1d\n" +
 	"\x19ROLLOUT_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15ROLLOUT_STATE_RUNNING\x10\x01\x12\x18\n" +
@@ -5887,6 +5889,7 @@ func file_warren_v1_service_proto_init() {
 	file_warren_v1_network_proto_init()
 	file_warren_v1_reason_proto_init()
 	file_warren_v1_route_proto_init()
+	file_warren_v1_since_proto_init()
 	file_warren_v1_task_proto_init()
 	file_warren_v1_service_proto_msgTypes[12].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),

@@ -1856,12 +1856,12 @@ var File_warren_v1_stack_proto protoreflect.FileDescriptor
 
 const file_warren_v1_stack_proto_rawDesc = "" +
 	"\n" +
-	"\x15warren/v1/stack.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/cluster.proto\x1a\x19warren/v1/condition.proto\x1a\x15warren/v1/files.proto\x1a\x16warren/v1/folder.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x16warren/v1/volume.proto\"\x8b\x01\n" +
+	"\x15warren/v1/stack.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/cluster.proto\x1a\x19warren/v1/condition.proto\x1a\x15warren/v1/files.proto\x1a\x16warren/v1/folder.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x15warren/v1/since.proto\x1a\x16warren/v1/volume.proto\"\x8b\x01\n" +
 	"\x05Stack\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x16\n" +
 	"\x06deploy\x18\x02 \x01(\x04R\x06deploy\x12\x1a\n" +
 	"\bremoving\x18\x03 \x01(\bR\bremoving\x12)\n" +
-	"\x10removing_volumes\x18\x04 \x01(\bR\x0fremovingVolumes\"\xcc\x03\n" +
+	"\x10removing_volumes\x18\x04 \x01(\bR\x0fremovingVolumes\"\xea\x03\n" +
 	"\vStackDeploy\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x14\n" +
 	"\x05stack\x18\x02 \x01(\tR\x05stack\x12\x16\n" +
@@ -1870,18 +1870,18 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x02by\x18\x05 \x01(\tR\x02by\x12\x1f\n" +
 	"\vrollback_of\x18\x06 \x01(\x04R\n" +
 	"rollbackOf\x12\x19\n" +
-	"\bin_parts\x18\a \x01(\bR\ainParts\x12=\n" +
-	"\apending\x18\b \x03(\v2#.warren.v1.StackDeploy.PendingEntryR\apending\x124\n" +
-	"\bfailures\x18\t \x03(\v2\x18.warren.v1.DeployFailureR\bfailures\x12C\n" +
+	"\bin_parts\x18\a \x01(\bR\ainParts\x12G\n" +
+	"\apending\x18\b \x03(\v2#.warren.v1.StackDeploy.PendingEntryB\bҥ\x19\x04\b\x04\x10\x03R\apending\x12>\n" +
+	"\bfailures\x18\t \x03(\v2\x18.warren.v1.DeployFailureB\bҥ\x19\x04\b\x04\x10\x03R\bfailures\x12M\n" +
 	"\x10earlier_failures\x18\n" +
-	" \x03(\v2\x18.warren.v1.DeployFailureR\x0fearlierFailures\x1a:\n" +
+	" \x03(\v2\x18.warren.v1.DeployFailureB\bҥ\x19\x04\b\x04\x10\x03R\x0fearlierFailures\x1a:\n" +
 	"\fPendingEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"o\n" +
-	"\rDeployFailure\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\x12*\n" +
-	"\x02at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"\x96\x05\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x87\x01\n" +
+	"\rDeployFailure\x12 \n" +
+	"\aservice\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x04R\aservice\x12 \n" +
+	"\amessage\x18\x02 \x01(\tB\x06ҥ\x19\x02\b\x04R\amessage\x122\n" +
+	"\x02at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\x02at\"\xce\x05\n" +
 	"\tStackSpec\x12=\n" +
 	"\bservices\x18\x01 \x03(\v2\x16.warren.v1.ServiceSpecB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\bservices\x12=\n" +
 	"\bnetworks\x18\x02 \x03(\v2\x16.warren.v1.NetworkSpecB\t\xbaH\x06\x92\x01\x03\x10\x80\x02R\bnetworks\x12:\n" +
@@ -1890,8 +1890,8 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x10external_volumes\x18\x05 \x03(\tB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\x0fexternalVolumes\x12@\n" +
 	"\tschedules\x18\x06 \x03(\v2\x17.warren.v1.ScheduleSpecB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\tschedules\x126\n" +
 	"\x11resumed_schedules\x18\a \x03(\tB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\x10resumedSchedules\x12`\n" +
-	"\x11replicas_in_files\x18\b \x03(\v2).warren.v1.StackSpec.ReplicasInFilesEntryB\t\xbaH\x06\x9a\x01\x03\x10\xe8\aR\x0freplicasInFiles\x12<\n" +
-	"\afolders\x18\t \x03(\v2\x17.warren.v1.FolderSourceB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\afolders\x1aB\n" +
+	"\x11replicas_in_files\x18\b \x03(\v2).warren.v1.StackSpec.ReplicasInFilesEntryB\t\xbaH\x06\x9a\x01\x03\x10\xe8\aR\x0freplicasInFiles\x12t\n" +
+	"\afolders\x18\t \x03(\v2\x17.warren.v1.FolderSourceBA\xbaH\x06\x92\x01\x03\x10\xe8\aҥ\x194\b\x04\x10\x02\x1a.sending or creating the sources of bind mountsR\afolders\x1aB\n" +
 	"\x14ReplicasInFilesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\"Z\n" +
@@ -1914,7 +1914,7 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x06before\x18\x04 \x01(\v2\x16.warren.v1.ServiceSpecR\x06before\x12,\n" +
 	"\x05after\x18\x05 \x01(\v2\x16.warren.v1.ServiceSpecR\x05after\x12%\n" +
 	"\x0ereplaces_tasks\x18\x06 \x01(\bR\rreplacesTasks\x12%\n" +
-	"\x0emirrored_bytes\x18\a \x01(\x03R\rmirroredBytes\"\x9d\x05\n" +
+	"\x0emirrored_bytes\x18\a \x01(\x03R\rmirroredBytes\"\x81\x06\n" +
 	"\x12DeployStackRequest\x122\n" +
 	"\x04name\x18\x01 \x01(\tB\x1e\xbaH\x1br\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$R\x04name\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.warren.v1.StackSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x14\n" +
@@ -1922,13 +1922,13 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12#\n" +
 	"\rallow_waiting\x18\x05 \x01(\bR\fallowWaiting\x129\n" +
 	"\rsecret_values\x18\x06 \x03(\fB\x14\xbaH\x0e\x92\x01\v\x10\xe8\a\"\x06z\x04\x18\x80\xc0>\x80\x01\x01R\fsecretValues\x12I\n" +
-	"\rvalue_digests\x18\a \x03(\v2\x16.warren.v1.ValueDigestB\f\xbaH\x06\x92\x01\x03\x10\xe8\a\x80\x01\x01R\fvalueDigests\x12\x12\n" +
-	"\x04part\x18\b \x01(\bR\x04part\x12R\n" +
-	"\bversions\x18\t \x03(\v2+.warren.v1.DeployStackRequest.VersionsEntryB\t\xbaH\x06\x9a\x01\x03\x10\xe8\aR\bversions\x129\n" +
+	"\rvalue_digests\x18\a \x03(\v2\x16.warren.v1.ValueDigestB\f\xbaH\x06\x92\x01\x03\x10\xe8\a\x80\x01\x01R\fvalueDigests\x12<\n" +
+	"\x04part\x18\b \x01(\bB(ҥ\x19$\b\x03\x10\x01\x1a\x1eDocker's API with write accessR\x04part\x12R\n" +
+	"\bversions\x18\t \x03(\v2+.warren.v1.DeployStackRequest.VersionsEntryB\t\xbaH\x06\x9a\x01\x03\x10\xe8\aR\bversions\x12C\n" +
 	"\toverrides\x18\n" +
-	" \x01(\v2\x1b.warren.v1.RolloutOverridesR\toverrides\x12.\n" +
-	"\rchosen_images\x18\v \x03(\tB\t\xbaH\x06\x92\x01\x03\x10\x90NR\fchosenImages\x127\n" +
-	"\x05files\x18\x14 \x03(\v2\x16.warren.v1.FilesDigestB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\x05files\x1a;\n" +
+	" \x01(\v2\x1b.warren.v1.RolloutOverridesB\bҥ\x19\x04\b\x04\x10\x03R\toverrides\x126\n" +
+	"\rchosen_images\x18\v \x03(\tB\x11\xbaH\x06\x92\x01\x03\x10\x90Nҥ\x19\x04\b\x04\x10\x03R\fchosenImages\x12_\n" +
+	"\x05files\x18\x14 \x03(\v2\x16.warren.v1.FilesDigestB1\xbaH\x06\x92\x01\x03\x10\xe8\aҥ\x19$\b\x04\x10\x01\x1a\x1efiles that travel with a stackR\x05files\x1a;\n" +
 	"\rVersionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"P\n" +
@@ -1959,13 +1959,13 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x05stack\x18\x01 \x01(\v2\x10.warren.v1.StackR\x05stack\x120\n" +
 	"\achanges\x18\x02 \x03(\v2\x16.warren.v1.StackChangeR\achanges\x12\x1a\n" +
 	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x12/\n" +
-	"\afolders\x18\x04 \x03(\v2\x15.warren.v1.FolderPlanR\afolders\"\xa4\x01\n" +
+	"\afolders\x18\x04 \x03(\v2\x15.warren.v1.FolderPlanR\afolders\"\xce\x01\n" +
 	"\x12DeleteStackRequest\x12\x1d\n" +
 	"\x04name\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18?R\x04name\x12\x18\n" +
 	"\avolumes\x18\x02 \x01(\bR\avolumes\x126\n" +
-	"\rtogether_with\x18\x03 \x03(\tB\x11\xbaH\x0e\x92\x01\v\x10\xe8\a\"\x06r\x04\x10\x01\x18?R\ftogetherWith\x12\x1d\n" +
+	"\rtogether_with\x18\x03 \x03(\tB\x11\xbaH\x0e\x92\x01\v\x10\xe8\a\"\x06r\x04\x10\x01\x18?R\ftogetherWith\x12G\n" +
 	"\n" +
-	"only_empty\x18\x04 \x01(\bR\tonlyEmpty\"\x8d\x02\n" +
+	"only_empty\x18\x04 \x01(\bB(ҥ\x19$\b\x03\x10\x01\x1a\x1eDocker's API with write accessR\tonlyEmpty\"\x8d\x02\n" +
 	"\x13DeleteStackResponse\x12&\n" +
 	"\x05stack\x18\x01 \x01(\v2\x10.warren.v1.StackR\x05stack\x12!\n" +
 	"\fkept_volumes\x18\x02 \x03(\tR\vkeptVolumes\x12R\n" +
@@ -2178,6 +2178,7 @@ func file_warren_v1_stack_proto_init() {
 	file_warren_v1_schedule_proto_init()
 	file_warren_v1_secret_proto_init()
 	file_warren_v1_service_proto_init()
+	file_warren_v1_since_proto_init()
 	file_warren_v1_volume_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -1584,14 +1584,14 @@ var File_warren_v1_system_proto protoreflect.FileDescriptor
 
 const file_warren_v1_system_proto_rawDesc = "" +
 	"\n" +
-	"\x16warren/v1/system.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/node.proto\"\xf0\x01\n" +
+	"\x16warren/v1/system.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/node.proto\x1a\x15warren/v1/since.proto\"\xfa\x01\n" +
 	"\x11WatchUsageRequest\x12(\n" +
 	"\x05nodes\x18\x01 \x03(\tB\x12\xbaH\x0f\x92\x01\f\x10\x90N\"\ar\x05\x10\x01\x18\x80\x02R\x05nodes\x12\"\n" +
 	"\aservice\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\aservice\x12I\n" +
 	"\binterval\x18\x03 \x01(\v2\x19.google.protobuf.DurationB\x12\xbaH\x0f\xaa\x01\f\"\x03\b\x90\x1c2\x05\x10\x80\x84\xaf_R\binterval\x12#\n" +
-	"\rmachines_only\x18\x04 \x01(\bR\fmachinesOnly\x12\x1d\n" +
+	"\rmachines_only\x18\x04 \x01(\bR\fmachinesOnly\x12'\n" +
 	"\n" +
-	"by_service\x18\x05 \x01(\bR\tbyService\"\xb5\x01\n" +
+	"by_service\x18\x05 \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\tbyService\"\xb5\x01\n" +
 	"\x12WatchUsageResponse\x12\x14\n" +
 	"\x05nodes\x18\x01 \x01(\rR\x05nodes\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1a\n" +
@@ -1818,6 +1818,7 @@ func file_warren_v1_system_proto_init() {
 	}
 	file_warren_v1_access_proto_init()
 	file_warren_v1_node_proto_init()
+	file_warren_v1_since_proto_init()
 	file_warren_v1_system_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -1313,7 +1313,7 @@ var File_warren_v1_task_proto protoreflect.FileDescriptor
 
 const file_warren_v1_task_proto_rawDesc = "" +
 	"\n" +
-	"\x14warren/v1/task.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/container.proto\x1a\x16warren/v1/health.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x16warren/v1/reason.proto\"\x89\x03\n" +
+	"\x14warren/v1/task.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/container.proto\x1a\x16warren/v1/health.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/since.proto\"\xb4\x03\n" +
 	"\x04Task\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x1d\n" +
 	"\n" +
@@ -1326,20 +1326,20 @@ const file_warren_v1_task_proto_rawDesc = "" +
 	"\x06status\x18\b \x01(\v2\x15.warren.v1.TaskStatusR\x06status\x12\x1c\n" +
 	"\tdisplaced\x18\t \x01(\bR\tdisplaced\x12\x14\n" +
 	"\x05trace\x18\n" +
-	" \x01(\tR\x05trace\x12\x12\n" +
-	"\x04held\x18\v \x01(\bR\x04held\x12'\n" +
-	"\x04move\x18\f \x01(\v2\x13.warren.v1.TaskMoveR\x04move\"\x89\x02\n" +
-	"\bTaskMove\x129\n" +
+	" \x01(\tR\x05trace\x12\x1c\n" +
+	"\x04held\x18\v \x01(\bB\bҥ\x19\x04\b\x04\x10\x01R\x04held\x12H\n" +
+	"\x04move\x18\f \x01(\v2\x13.warren.v1.TaskMoveB\x1fҥ\x19\x1b\b\x04\x10\x01\x1a\x15automatic rebalancingR\x04move\"\xc1\x02\n" +
+	"\bTaskMove\x12A\n" +
 	"\n" +
-	"started_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\x12\x17\n" +
-	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1d\n" +
+	"started_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\tstartedAt\x12\x1f\n" +
+	"\anode_id\x18\x02 \x01(\tB\x06ҥ\x19\x02\b\x04R\x06nodeId\x12%\n" +
 	"\n" +
-	"tasks_here\x18\x03 \x01(\rR\ttasksHere\x12\x1f\n" +
-	"\vtasks_there\x18\x04 \x01(\rR\n" +
-	"tasksThere\x12\x16\n" +
-	"\x06spread\x18\x05 \x01(\tR\x06spread\x127\n" +
-	"\tfailed_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\bfailedAt\x12\x18\n" +
-	"\afailure\x18\a \x01(\tR\afailure\"\x84\b\n" +
+	"tasks_here\x18\x03 \x01(\rB\x06ҥ\x19\x02\b\x04R\ttasksHere\x12'\n" +
+	"\vtasks_there\x18\x04 \x01(\rB\x06ҥ\x19\x02\b\x04R\n" +
+	"tasksThere\x12\x1e\n" +
+	"\x06spread\x18\x05 \x01(\tB\x06ҥ\x19\x02\b\x04R\x06spread\x12?\n" +
+	"\tfailed_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\bfailedAt\x12 \n" +
+	"\afailure\x18\a \x01(\tB\x06ҥ\x19\x02\b\x04R\afailure\"\xaa\b\n" +
 	"\n" +
 	"TaskStatus\x12*\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x14.warren.v1.TaskStateR\x05state\x12\x18\n" +
@@ -1363,12 +1363,12 @@ const file_warren_v1_task_proto_rawDesc = "" +
 	"\fexposed_port\x18\x11 \x01(\rB\t\xbaH\x06*\x04\x18\xff\xff\x03R\vexposedPort\x12\x18\n" +
 	"\adeleted\x18\x12 \x01(\bR\adeleted\x12\x1b\n" +
 	"\tlog_error\x18\x13 \x01(\tR\blogError\x12!\n" +
-	"\faccepts_ipv6\x18\x14 \x01(\bR\vacceptsIpv6\x12\x1a\n" +
-	"\bprepared\x18\x15 \x01(\bR\bprepared\x12\x1d\n" +
+	"\faccepts_ipv6\x18\x14 \x01(\bR\vacceptsIpv6\x12$\n" +
+	"\bprepared\x18\x15 \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\bprepared\x12'\n" +
 	"\n" +
-	"steps_done\x18\x16 \x01(\rR\tstepsDone\x12a\n" +
-	"\fstep_digests\x18\x17 \x03(\v2&.warren.v1.TaskStatus.StepDigestsEntryB\x16\xbaH\x13\x9a\x01\x10\x10 \"\x05r\x03\x18\x80\b*\x05r\x03\x18\x80\x02R\vstepDigests\x12(\n" +
-	"\x10no_image_volumes\x18\x18 \x01(\bR\x0enoImageVolumes\x1a>\n" +
+	"steps_done\x18\x16 \x01(\rB\bҥ\x19\x04\b\x04\x10\x03R\tstepsDone\x12i\n" +
+	"\fstep_digests\x18\x17 \x03(\v2&.warren.v1.TaskStatus.StepDigestsEntryB\x1e\xbaH\x13\x9a\x01\x10\x10 \"\x05r\x03\x18\x80\b*\x05r\x03\x18\x80\x02ҥ\x19\x04\b\x04\x10\x03R\vstepDigests\x122\n" +
+	"\x10no_image_volumes\x18\x18 \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\x0enoImageVolumes\x1a>\n" +
 	"\x10StepDigestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfd\x01\n" +
@@ -1379,13 +1379,13 @@ const file_warren_v1_task_proto_rawDesc = "" +
 	"\amessage\x18\x04 \x01(\tR\amessage\x129\n" +
 	"\n" +
 	"started_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\x12)\n" +
-	"\x06reason\x18\x06 \x01(\v2\x11.warren.v1.ReasonR\x06reason\"\x9c\x02\n" +
-	"\fStepProgress\x12\x12\n" +
-	"\x04done\x18\x01 \x01(\rR\x04done\x12\x16\n" +
-	"\x06runner\x18\x02 \x01(\tR\x06runner\x127\n" +
-	"\tfailed_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bfailedAt\x12+\n" +
-	"\afailure\x18\x04 \x01(\v2\x11.warren.v1.ReasonR\afailure\x12>\n" +
-	"\adigests\x18\x05 \x03(\v2$.warren.v1.StepProgress.DigestsEntryR\adigests\x1a:\n" +
+	"\x06reason\x18\x06 \x01(\v2\x11.warren.v1.ReasonR\x06reason\"\xc4\x02\n" +
+	"\fStepProgress\x12\x1a\n" +
+	"\x04done\x18\x01 \x01(\rB\x06ҥ\x19\x02\b\x04R\x04done\x12\x1e\n" +
+	"\x06runner\x18\x02 \x01(\tB\x06ҥ\x19\x02\b\x04R\x06runner\x12?\n" +
+	"\tfailed_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\bfailedAt\x123\n" +
+	"\afailure\x18\x04 \x01(\v2\x11.warren.v1.ReasonB\x06ҥ\x19\x02\b\x04R\afailure\x12F\n" +
+	"\adigests\x18\x05 \x03(\v2$.warren.v1.StepProgress.DigestsEntryB\x06ҥ\x19\x02\b\x04R\adigests\x1a:\n" +
 	"\fDigestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8a\x01\n" +
@@ -1437,15 +1437,15 @@ const file_warren_v1_task_proto_rawDesc = "" +
 	"\x13TASK_STATE_SHUTDOWN\x10\t\x12\x17\n" +
 	"\x13TASK_STATE_REJECTED\x10\n" +
 	"\x12\x13\n" +
-	"\x0fTASK_STATE_LOST\x10\v*\xdc\x01\n" +
+	"\x0fTASK_STATE_LOST\x10\v*\xe6\x01\n" +
 	"\fIncidentKind\x12\x1d\n" +
 	"\x19INCIDENT_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12INCIDENT_KIND_EXIT\x10\x01\x12\x1b\n" +
 	"\x17INCIDENT_KIND_UNHEALTHY\x10\x02\x12\x19\n" +
 	"\x15INCIDENT_KIND_HEALTHY\x10\x03\x12\x1a\n" +
 	"\x16INCIDENT_KIND_REJECTED\x10\x04\x12\x1e\n" +
-	"\x1aINCIDENT_KIND_CHILD_KILLED\x10\x05\x12!\n" +
-	"\x1dINCIDENT_KIND_PRE_STOP_FAILED\x10\x062\xb5\x01\n" +
+	"\x1aINCIDENT_KIND_CHILD_KILLED\x10\x05\x12+\n" +
+	"\x1dINCIDENT_KIND_PRE_STOP_FAILED\x10\x06\x1a\bڥ\x19\x04\b\x04\x10\x032\xb5\x01\n" +
 	"\vTaskService\x12U\n" +
 	"\tListTasks\x12\x1b.warren.v1.ListTasksRequest\x1a\x1c.warren.v1.ListTasksResponse\"\rʥ\x19\x06\n" +
 	"\x04\x01\x02\x03\a\x90\x02\x01\x12O\n" +
@@ -1540,6 +1540,7 @@ func file_warren_v1_task_proto_init() {
 	file_warren_v1_meta_proto_init()
 	file_warren_v1_network_proto_init()
 	file_warren_v1_reason_proto_init()
+	file_warren_v1_since_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -2758,27 +2758,27 @@ var File_warren_v1_volume_proto protoreflect.FileDescriptor
 
 const file_warren_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x16warren/v1/volume.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/condition.proto\x1a\x16warren/v1/folder.proto\x1a\x14warren/v1/meta.proto\x1a\x16warren/v1/mirror.proto\"X\n" +
+	"\x16warren/v1/volume.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x19warren/v1/condition.proto\x1a\x16warren/v1/folder.proto\x1a\x14warren/v1/meta.proto\x1a\x16warren/v1/mirror.proto\x1a\x15warren/v1/since.proto\"X\n" +
 	"\x06Volume\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12)\n" +
-	"\x04spec\x18\x02 \x01(\v2\x15.warren.v1.VolumeSpecR\x04spec\"\xe6\x03\n" +
+	"\x04spec\x18\x02 \x01(\v2\x15.warren.v1.VolumeSpecR\x04spec\"\xb9\x04\n" +
 	"\n" +
 	"VolumeSpec\x12\x1e\n" +
 	"\x04name\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xff\x01R\x04name\x12\x1f\n" +
 	"\x06driver\x18\x02 \x01(\tB\a\xbaH\x04r\x02\x18@R\x06driver\x12U\n" +
 	"\aoptions\x18\x03 \x03(\v2\".warren.v1.VolumeSpec.OptionsEntryB\x17\xbaH\x14\x9a\x01\x11\x10\x10\"\x06r\x04\x10\x01\x18@*\x05r\x03\x18\x80 R\aoptions\x12T\n" +
-	"\x06labels\x18\x04 \x03(\v2!.warren.v1.VolumeSpec.LabelsEntryB\x19\xbaH\x16\x9a\x01\x13\x10\x80\x02\"\ar\x05\x10\x01\x18\x80\x02*\x05r\x03\x18\x80 R\x06labels\x12/\n" +
-	"\x06folder\x18\x05 \x01(\v2\x17.warren.v1.VolumeFolderR\x06folder\x12\x1a\n" +
-	"\bmirrored\x18\x06 \x01(\bR\bmirrored\x12&\n" +
+	"\x06labels\x18\x04 \x03(\v2!.warren.v1.VolumeSpec.LabelsEntryB\x19\xbaH\x16\x9a\x01\x13\x10\x80\x02\"\ar\x05\x10\x01\x18\x80\x02*\x05r\x03\x18\x80 R\x06labels\x12L\n" +
+	"\x06folder\x18\x05 \x01(\v2\x17.warren.v1.VolumeFolderB\x1bҥ\x19\x17\b\x04\x10\x01\x1a\x11folders of stacksR\x06folder\x126\n" +
+	"\bmirrored\x18\x06 \x01(\bB\x1aҥ\x19\x16\b\x04\x10\x01\x1a\x10mirrored volumesR\bmirrored\x12@\n" +
 	"\n" +
-	"size_bytes\x18\a \x01(\x03B\a\xbaH\x04\"\x02(\x00R\tsizeBytes\x1a:\n" +
+	"size_bytes\x18\a \x01(\x03B!\xbaH\x04\"\x02(\x00ҥ\x19\x16\b\x04\x10\x01\x1a\x10mirrored volumesR\tsizeBytes\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbb\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x93\x04\n" +
 	"\n" +
 	"VolumeCopy\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x1b\n" +
@@ -2795,30 +2795,30 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	" \x01(\bR\n" +
 	"beganEmpty\x12/\n" +
 	"\aunknown\x18\v \x01(\v2\x15.warren.v1.VolumeSpecR\aunknown\x12\x17\n" +
-	"\aused_at\x18\f \x01(\x04R\x06usedAt\x12\x1e\n" +
+	"\aused_at\x18\f \x01(\x04R\x06usedAt\x12Y\n" +
 	"\n" +
-	"superseded\x18\r \x01(\bR\n" +
-	"superseded\x12\x18\n" +
-	"\awritten\x18\x0e \x01(\bR\awritten\"\xa3\x05\n" +
-	"\x06Mirror\x12#\n" +
-	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x1f\n" +
-	"\vvolume_name\x18\x02 \x01(\tR\n" +
-	"volumeName\x12/\n" +
-	"\x06record\x18\x03 \x01(\v2\x17.warren.v1.MirrorRecordR\x06record\x12\x18\n" +
-	"\aretired\x18\x04 \x03(\tR\aretired\x12\x12\n" +
-	"\x04port\x18\x05 \x01(\rR\x04port\x12\x17\n" +
-	"\amove_to\x18\x06 \x01(\tR\x06moveTo\x12 \n" +
-	"\vreplacement\x18\a \x01(\tR\vreplacement\x12A\n" +
-	"\x0edegraded_since\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\rdegradedSince\x12H\n" +
-	"\rcurrent_until\x18\t \x03(\v2#.warren.v1.Mirror.CurrentUntilEntryR\fcurrentUntil\x12)\n" +
+	"superseded\x18\r \x01(\bB9ҥ\x195\b\x04\x10\x01\x1a/a restore that replaces the copy on a lost nodeR\n" +
+	"superseded\x125\n" +
+	"\awritten\x18\x0e \x01(\bB\x1bҥ\x19\x17\b\x04\x10\x01\x1a\x11folders of stacksR\awritten\"\x93\x06\n" +
+	"\x06Mirror\x12+\n" +
+	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaB\x06ҥ\x19\x02\b\x04R\x04meta\x12'\n" +
+	"\vvolume_name\x18\x02 \x01(\tB\x06ҥ\x19\x02\b\x04R\n" +
+	"volumeName\x127\n" +
+	"\x06record\x18\x03 \x01(\v2\x17.warren.v1.MirrorRecordB\x06ҥ\x19\x02\b\x04R\x06record\x12 \n" +
+	"\aretired\x18\x04 \x03(\tB\x06ҥ\x19\x02\b\x04R\aretired\x12\x1a\n" +
+	"\x04port\x18\x05 \x01(\rB\x06ҥ\x19\x02\b\x04R\x04port\x12\x1f\n" +
+	"\amove_to\x18\x06 \x01(\tB\x06ҥ\x19\x02\b\x04R\x06moveTo\x12(\n" +
+	"\vreplacement\x18\a \x01(\tB\x06ҥ\x19\x02\b\x04R\vreplacement\x12I\n" +
+	"\x0edegraded_since\x18\b \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\rdegradedSince\x12P\n" +
+	"\rcurrent_until\x18\t \x03(\v2#.warren.v1.Mirror.CurrentUntilEntryB\x06ҥ\x19\x02\b\x04R\fcurrentUntil\x121\n" +
 	"\x04hold\x18\n" +
-	" \x01(\v2\x15.warren.v1.VolumeHoldR\x04hold\x12\x17\n" +
-	"\adata_id\x18\v \x01(\tR\x06dataId\x12/\n" +
-	"\x06status\x18\f \x01(\v2\x17.warren.v1.MirrorStatusR\x06status\x12\x1f\n" +
-	"\vbegan_empty\x18\r \x01(\bR\n" +
-	"beganEmpty\x129\n" +
+	" \x01(\v2\x15.warren.v1.VolumeHoldB\x06ҥ\x19\x02\b\x04R\x04hold\x12\x1f\n" +
+	"\adata_id\x18\v \x01(\tB\x06ҥ\x19\x02\b\x04R\x06dataId\x127\n" +
+	"\x06status\x18\f \x01(\v2\x17.warren.v1.MirrorStatusB\x06ҥ\x19\x02\b\x04R\x06status\x12'\n" +
+	"\vbegan_empty\x18\r \x01(\bB\x06ҥ\x19\x02\b\x04R\n" +
+	"beganEmpty\x12A\n" +
 	"\n" +
-	"peer_since\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\tpeerSince\x1a[\n" +
+	"peer_since\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\tpeerSince\x1a[\n" +
 	"\x11CurrentUntilEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x120\n" +
 	"\x05value\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05value:\x028\x01\"\x96\x01\n" +
@@ -2853,10 +2853,10 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\n" +
 	"size_bytes\x18\x04 \x01(\x03H\x00R\tsizeBytes\x88\x01\x01\x12\x1a\n" +
 	"\bcounting\x18\x05 \x01(\bR\bcountingB\r\n" +
-	"\v_size_bytes\"q\n" +
+	"\v_size_bytes\"\x8b\x01\n" +
 	"\x13CreateVolumeRequest\x121\n" +
-	"\x04spec\x18\x01 \x01(\v2\x15.warren.v1.VolumeSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12'\n" +
-	"\x05nodes\x18\x02 \x03(\tB\x11\xbaH\x0e\x92\x01\v\x10\x02\"\ar\x05\x10\x01\x18\xfd\x01R\x05nodes\"]\n" +
+	"\x04spec\x18\x01 \x01(\v2\x15.warren.v1.VolumeSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12A\n" +
+	"\x05nodes\x18\x02 \x03(\tB+\xbaH\x0e\x92\x01\v\x10\x02\"\ar\x05\x10\x01\x18\xfd\x01ҥ\x19\x16\b\x04\x10\x01\x1a\x10mirrored volumesR\x05nodes\"]\n" +
 	"\x14CreateVolumeResponse\x12)\n" +
 	"\x06volume\x18\x01 \x01(\v2\x11.warren.v1.VolumeR\x06volume\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"z\n" +
@@ -2879,12 +2879,12 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xff\x01R\x04name\"A\n" +
 	"\x11GetVolumeResponse\x12,\n" +
-	"\x05entry\x18\x01 \x01(\v2\x16.warren.v1.VolumeEntryR\x05entry\"i\n" +
+	"\x05entry\x18\x01 \x01(\v2\x16.warren.v1.VolumeEntryR\x05entry\"s\n" +
 	"\x13DeleteVolumeRequest\x12\x1e\n" +
 	"\x04name\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xff\x01R\x04name\x12\x1c\n" +
-	"\x04node\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04node\x12\x14\n" +
-	"\x05force\x18\x03 \x01(\bR\x05force\"n\n" +
+	"\x04node\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04node\x12\x1e\n" +
+	"\x05force\x18\x03 \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\x05force\"n\n" +
 	"\x14DeleteVolumeResponse\x12)\n" +
 	"\x06volume\x18\x01 \x01(\v2\x11.warren.v1.VolumeR\x06volume\x12+\n" +
 	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xb7\x01\n" +
@@ -2930,9 +2930,9 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\n" +
 	"size_bytes\x18\x03 \x01(\x03R\tsizeBytes\x12\x1a\n" +
 	"\bwarnings\x18\x04 \x03(\tR\bwarnings\x12\x1a\n" +
-	"\bservices\x18\x05 \x03(\tR\bservices\"Y\n" +
-	"\x1aRestoreLatestBackupRequest\x12;\n" +
-	"\x05start\x18\x01 \x01(\v2\x1d.warren.v1.RestoreVolumeStartB\x06\xbaH\x03\xc8\x01\x01R\x05start\"\xc1\x01\n" +
+	"\bservices\x18\x05 \x03(\tR\bservices\"_\n" +
+	"\x1aRestoreLatestBackupRequest\x12A\n" +
+	"\x05start\x18\x01 \x01(\v2\x1d.warren.v1.RestoreVolumeStartB\f\xbaH\x03\xc8\x01\x01ҥ\x19\x02\b\x04R\x05start\"\xc1\x01\n" +
 	"\x1bRestoreLatestBackupResponse\x12/\n" +
 	"\x06backup\x18\x01 \x01(\v2\x17.warren.v1.VolumeBackupR\x06backup\x12\x1d\n" +
 	"\n" +
@@ -2960,14 +2960,13 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"stopped_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tstoppedAt\x12\x1c\n" +
 	"\tpreparing\x18\x06 \x01(\tR\tpreparing\x12\x14\n" +
 	"\x05tasks\x18\a \x03(\tR\x05tasks\x12\x1a\n" +
-	"\bwarnings\x18\b \x03(\tR\bwarnings\"\x94\x01\n" +
-	"\x13MirrorVolumeRequest\x12\x1e\n" +
-	"\x04name\x18\x01 \x01(\tB\n" +
-	"\xbaH\ar\x05\x10\x01\x18\xff\x01R\x04name\x12&\n" +
+	"\bwarnings\x18\b \x03(\tR\bwarnings\"\xc2\x01\n" +
+	"\x13MirrorVolumeRequest\x128\n" +
+	"\x04name\x18\x01 \x01(\tB$\xbaH\ar\x05\x10\x01\x18\xff\x01ҥ\x19\x16\b\x04\x10\x01\x1a\x10mirrored volumesR\x04name\x12,\n" +
 	"\n" +
-	"size_bytes\x18\x02 \x01(\x03B\a\xbaH\x04\"\x02(\x00R\tsizeBytes\x12\x1c\n" +
-	"\x04node\x18\x03 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04node\x12\x17\n" +
-	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"\xaa\x02\n" +
+	"size_bytes\x18\x02 \x01(\x03B\r\xbaH\x04\"\x02(\x00ҥ\x19\x02\b\x04R\tsizeBytes\x12\"\n" +
+	"\x04node\x18\x03 \x01(\tB\x0e\xbaH\x05r\x03\x18\xfd\x01ҥ\x19\x02\b\x04R\x04node\x12\x1f\n" +
+	"\adry_run\x18\x04 \x01(\bB\x06ҥ\x19\x02\b\x04R\x06dryRun\"\xaa\x02\n" +
 	"\x14MirrorVolumeResponse\x12*\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x14.warren.v1.MovePhaseR\x05phase\x12!\n" +
 	"\fcopied_bytes\x18\x02 \x01(\x03R\vcopiedBytes\x12\x1f\n" +
@@ -2977,26 +2976,24 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\x12\x14\n" +
 	"\x05tasks\x18\x06 \x03(\tR\x05tasks\x129\n" +
 	"\n" +
-	"stopped_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tstoppedAt\"\x8c\x01\n" +
-	"\x17AcceptVolumeCopyRequest\x12\x1e\n" +
-	"\x04name\x18\x01 \x01(\tB\n" +
-	"\xbaH\ar\x05\x10\x01\x18\xff\x01R\x04name\x12\x1e\n" +
-	"\x04node\x18\x02 \x01(\tB\n" +
-	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\x04node\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\x04R\aversion\"\xa7\x01\n" +
+	"stopped_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tstoppedAt\"\xa8\x01\n" +
+	"\x17AcceptVolumeCopyRequest\x12$\n" +
+	"\x04name\x18\x01 \x01(\tB\x10\xbaH\ar\x05\x10\x01\x18\xff\x01ҥ\x19\x02\b\x04R\x04name\x12$\n" +
+	"\x04node\x18\x02 \x01(\tB\x10\xbaH\ar\x05\x10\x01\x18\xfd\x01ҥ\x19\x02\b\x04R\x04node\x12\x1f\n" +
+	"\adry_run\x18\x03 \x01(\bB\x06ҥ\x19\x02\b\x04R\x06dryRun\x12 \n" +
+	"\aversion\x18\x04 \x01(\x04B\x06ҥ\x19\x02\b\x04R\aversion\"\xa7\x01\n" +
 	"\x18AcceptVolumeCopyResponse\x12\x18\n" +
 	"\acurrent\x18\x01 \x01(\bR\acurrent\x129\n" +
 	"\n" +
 	"lost_since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tlostSince\x12\x1c\n" +
 	"\tdiscarded\x18\x03 \x03(\tR\tdiscarded\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\x04R\aversion*\xa6\x01\n" +
+	"\aversion\x18\x04 \x01(\x04R\aversion*\xc2\x01\n" +
 	"\x0fVolumeOperation\x12 \n" +
 	"\x1cVOLUME_OPERATION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17VOLUME_OPERATION_BACKUP\x10\x01\x12\x1c\n" +
 	"\x18VOLUME_OPERATION_RESTORE\x10\x02\x12\x19\n" +
-	"\x15VOLUME_OPERATION_MOVE\x10\x03\x12\x1b\n" +
-	"\x17VOLUME_OPERATION_MIRROR\x10\x04*\x95\x01\n" +
+	"\x15VOLUME_OPERATION_MOVE\x10\x03\x127\n" +
+	"\x17VOLUME_OPERATION_MIRROR\x10\x04\x1a\x1aڥ\x19\x16\b\x04\x10\x01\x1a\x10mirrored volumes*\x95\x01\n" +
 	"\x11BackupConsistency\x12\"\n" +
 	"\x1eBACKUP_CONSISTENCY_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aBACKUP_CONSISTENCY_STOPPED\x10\x01\x12\x1f\n" +
@@ -3209,6 +3206,7 @@ func file_warren_v1_volume_proto_init() {
 	file_warren_v1_folder_proto_init()
 	file_warren_v1_meta_proto_init()
 	file_warren_v1_mirror_proto_init()
+	file_warren_v1_since_proto_init()
 	file_warren_v1_volume_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -361,7 +361,7 @@ var File_warren_state_v1_member_proto protoreflect.FileDescriptor
 
 const file_warren_state_v1_member_proto_rawDesc = "" +
 	"\n" +
-	"\x1cwarren/state/v1/member.proto\x12\x0fwarren.state.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17warren/v1/cluster.proto\x1a\x14warren/v1/meta.proto\"\xbb\x04\n" +
+	"\x1cwarren/state/v1/member.proto\x12\x0fwarren.state.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17warren/v1/cluster.proto\x1a\x14warren/v1/meta.proto\x1a\x15warren/v1/since.proto\"\xe3\x04\n" +
 	"\x06Member\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x1a\n" +
 	"\bhostname\x18\x02 \x01(\tR\bhostname\x12\x12\n" +
@@ -375,23 +375,23 @@ const file_warren_state_v1_member_proto_rawDesc = "" +
 	"\n" +
 	"guards_key\x18\t \x01(\bR\tguardsKey\x12G\n" +
 	"\x11unreachable_since\x18\n" +
-	" \x01(\v2\x1a.google.protobuf.TimestampR\x10unreachableSince\x12*\n" +
-	"\x04disk\x18\v \x01(\v2\x16.warren.v1.ManagerDiskR\x04disk\x125\n" +
-	"\belection\x18\f \x01(\v2\x19.warren.state.v1.ElectionR\belection\x12\x18\n" +
-	"\awitness\x18\r \x01(\bR\awitness\x12<\n" +
-	"\breplaces\x18\x0e \x01(\v2 .warren.state.v1.ReplacedManagerR\breplaces\"=\n" +
-	"\x0fReplacedManager\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
-	"\bhostname\x18\x02 \x01(\tR\bhostname\"p\n" +
-	"\bElection\x12\x12\n" +
-	"\x04term\x18\x01 \x01(\x04R\x04term\x124\n" +
-	"\x05cause\x18\x02 \x01(\x0e2\x1e.warren.state.v1.ElectionCauseR\x05cause\x12\x1a\n" +
-	"\bprevious\x18\x03 \x01(\tR\bprevious*\x8f\x01\n" +
-	"\rElectionCause\x12\x1e\n" +
-	"\x1aELECTION_CAUSE_UNSPECIFIED\x10\x00\x12\x1b\n" +
-	"\x17ELECTION_CAUSE_TRANSFER\x10\x01\x12\x1f\n" +
-	"\x1bELECTION_CAUSE_LEADER_ENDED\x10\x02\x12 \n" +
-	"\x1cELECTION_CAUSE_LEADER_SILENT\x10\x03B8Z6github.com/cuemby/warren/proto/warren/state/v1;statev1b\x06proto3"
+	" \x01(\v2\x1a.google.protobuf.TimestampR\x10unreachableSince\x124\n" +
+	"\x04disk\x18\v \x01(\v2\x16.warren.v1.ManagerDiskB\bҥ\x19\x04\b\x04\x10\x03R\x04disk\x12?\n" +
+	"\belection\x18\f \x01(\v2\x19.warren.state.v1.ElectionB\bҥ\x19\x04\b\x04\x10\x03R\belection\x12\"\n" +
+	"\awitness\x18\r \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\awitness\x12F\n" +
+	"\breplaces\x18\x0e \x01(\v2 .warren.state.v1.ReplacedManagerB\bҥ\x19\x04\b\x04\x10\x03R\breplaces\"M\n" +
+	"\x0fReplacedManager\x12\x16\n" +
+	"\x02id\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x04R\x02id\x12\"\n" +
+	"\bhostname\x18\x02 \x01(\tB\x06ҥ\x19\x02\b\x04R\bhostname\"\x88\x01\n" +
+	"\bElection\x12\x1a\n" +
+	"\x04term\x18\x01 \x01(\x04B\x06ҥ\x19\x02\b\x04R\x04term\x12<\n" +
+	"\x05cause\x18\x02 \x01(\x0e2\x1e.warren.state.v1.ElectionCauseB\x06ҥ\x19\x02\b\x04R\x05cause\x12\"\n" +
+	"\bprevious\x18\x03 \x01(\tB\x06ҥ\x19\x02\b\x04R\bprevious*\xaf\x01\n" +
+	"\rElectionCause\x12&\n" +
+	"\x1aELECTION_CAUSE_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x12#\n" +
+	"\x17ELECTION_CAUSE_TRANSFER\x10\x01\x1a\x06ڥ\x19\x02\b\x04\x12'\n" +
+	"\x1bELECTION_CAUSE_LEADER_ENDED\x10\x02\x1a\x06ڥ\x19\x02\b\x04\x12(\n" +
+	"\x1cELECTION_CAUSE_LEADER_SILENT\x10\x03\x1a\x06ڥ\x19\x02\b\x04B8Z6github.com/cuemby/warren/proto/warren/state/v1;statev1b\x06proto3"
 
 var (
 	file_warren_state_v1_member_proto_rawDescOnce sync.Once

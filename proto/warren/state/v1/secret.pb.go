@@ -153,19 +153,19 @@ var File_warren_state_v1_secret_proto protoreflect.FileDescriptor
 
 const file_warren_state_v1_secret_proto_rawDesc = "" +
 	"\n" +
-	"\x1cwarren/state/v1/secret.proto\x12\x0fwarren.state.v1\x1a\x14warren/v1/meta.proto\"\x87\x01\n" +
+	"\x1cwarren/state/v1/secret.proto\x12\x0fwarren.state.v1\x1a\x14warren/v1/meta.proto\x1a\x15warren/v1/since.proto\"\xb1\x01\n" +
 	"\n" +
 	"SecretData\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x16\n" +
-	"\x06sealed\x18\x02 \x01(\fR\x06sealed\x12<\n" +
-	"\vfiles_image\x18\x03 \x01(\v2\x1b.warren.state.v1.FilesImageR\n" +
-	"filesImage\"Y\n" +
+	"\x06sealed\x18\x02 \x01(\fR\x06sealed\x12f\n" +
+	"\vfiles_image\x18\x03 \x01(\v2\x1b.warren.state.v1.FilesImageB(ҥ\x19$\b\x04\x10\x01\x1a\x1efiles that travel with a stackR\n" +
+	"filesImage\"q\n" +
 	"\n" +
-	"FilesImage\x12\x14\n" +
-	"\x05stack\x18\x01 \x01(\tR\x05stack\x12\x16\n" +
-	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x1d\n" +
+	"FilesImage\x12\x1c\n" +
+	"\x05stack\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x04R\x05stack\x12\x1e\n" +
+	"\x06digest\x18\x02 \x01(\tB\x06ҥ\x19\x02\b\x04R\x06digest\x12%\n" +
 	"\n" +
-	"size_bytes\x18\x03 \x01(\x04R\tsizeBytesB8Z6github.com/cuemby/warren/proto/warren/state/v1;statev1b\x06proto3"
+	"size_bytes\x18\x03 \x01(\x04B\x06ҥ\x19\x02\b\x04R\tsizeBytesB8Z6github.com/cuemby/warren/proto/warren/state/v1;statev1b\x06proto3"
 
 var (
 	file_warren_state_v1_secret_proto_rawDescOnce sync.Once

@@ -860,7 +860,7 @@ var File_warren_state_v1_transaction_proto protoreflect.FileDescriptor
 
 const file_warren_state_v1_transaction_proto_rawDesc = "" +
 	"\n" +
-	"!warren/state/v1/transaction.proto\x12\x0fwarren.state.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1fwarren/state/v1/authority.proto\x1a\x1cwarren/state/v1/member.proto\x1a\x1cwarren/state/v1/secret.proto\x1a\x17warren/v1/address.proto\x1a\x17warren/v1/cluster.proto\x1a\x16warren/v1/folder.proto\x1a\x15warren/v1/image.proto\x1a\x17warren/v1/network.proto\x1a\x14warren/v1/node.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x15warren/v1/stack.proto\x1a\x14warren/v1/task.proto\x1a\x14warren/v1/user.proto\x1a\x16warren/v1/volume.proto\"I\n" +
+	"!warren/state/v1/transaction.proto\x12\x0fwarren.state.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1fwarren/state/v1/authority.proto\x1a\x1cwarren/state/v1/member.proto\x1a\x1cwarren/state/v1/secret.proto\x1a\x17warren/v1/address.proto\x1a\x17warren/v1/cluster.proto\x1a\x16warren/v1/folder.proto\x1a\x15warren/v1/image.proto\x1a\x17warren/v1/network.proto\x1a\x14warren/v1/node.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x15warren/v1/since.proto\x1a\x15warren/v1/stack.proto\x1a\x14warren/v1/task.proto\x1a\x14warren/v1/user.proto\x1a\x16warren/v1/volume.proto\"I\n" +
 	"\x05Entry\x12@\n" +
 	"\ftransactions\x18\x01 \x03(\v2\x1c.warren.state.v1.TransactionR\ftransactions\"\x85\x01\n" +
 	"\vTransaction\x12:\n" +
@@ -874,7 +874,7 @@ const file_warren_state_v1_transaction_proto_rawDesc = "" +
 	"\x06update\x18\x02 \x01(\v2\x17.warren.state.v1.ObjectH\x00R\x06update\x12.\n" +
 	"\x06delete\x18\x03 \x01(\v2\x14.warren.state.v1.KeyH\x00R\x06delete\x12,\n" +
 	"\x05check\x18\x04 \x01(\v2\x14.warren.state.v1.KeyH\x00R\x05checkB\b\n" +
-	"\x06action\"\xe1\a\n" +
+	"\x06action\"\xee\t\n" +
 	"\x06Object\x12.\n" +
 	"\acluster\x18\x01 \x01(\v2\x12.warren.v1.ClusterH\x00R\acluster\x12%\n" +
 	"\x04node\x18\x02 \x01(\v2\x0f.warren.v1.NodeH\x00R\x04node\x12.\n" +
@@ -884,21 +884,21 @@ const file_warren_state_v1_transaction_proto_rawDesc = "" +
 	"\tauthority\x18\x06 \x01(\v2\x1a.warren.state.v1.AuthorityH\x00R\tauthority\x121\n" +
 	"\x06member\x18\a \x01(\v2\x17.warren.state.v1.MemberH\x00R\x06member\x12%\n" +
 	"\x04user\x18\b \x01(\v2\x0f.warren.v1.UserH\x00R\x04user\x12.\n" +
-	"\anetwork\x18\t \x01(\v2\x12.warren.v1.NetworkH\x00R\anetwork\x12+\n" +
+	"\anetwork\x18\t \x01(\v2\x12.warren.v1.NetworkH\x00R\anetwork\x12J\n" +
 	"\x06secret\x18\n" +
-	" \x01(\v2\x11.warren.v1.SecretH\x00R\x06secret\x12>\n" +
-	"\vsecret_data\x18\v \x01(\v2\x1b.warren.state.v1.SecretDataH\x00R\n" +
-	"secretData\x12+\n" +
-	"\x06volume\x18\f \x01(\v2\x11.warren.v1.VolumeH\x00R\x06volume\x128\n" +
-	"\vvolume_copy\x18\r \x01(\v2\x15.warren.v1.VolumeCopyH\x00R\n" +
-	"volumeCopy\x12(\n" +
-	"\x05stack\x18\x0e \x01(\v2\x10.warren.v1.StackH\x00R\x05stack\x12;\n" +
-	"\fstack_deploy\x18\x0f \x01(\v2\x16.warren.v1.StackDeployH\x00R\vstackDeploy\x121\n" +
-	"\bschedule\x18\x10 \x01(\v2\x13.warren.v1.ScheduleH\x00R\bschedule\x12(\n" +
-	"\x05image\x18\x11 \x01(\v2\x10.warren.v1.ImageH\x00R\x05image\x12+\n" +
-	"\x06folder\x18\x12 \x01(\v2\x11.warren.v1.FolderH\x00R\x06folder\x126\n" +
-	"\aaddress\x18\x13 \x01(\v2\x1a.warren.v1.FloatingAddressH\x00R\aaddress\x12+\n" +
-	"\x06mirror\x18\x14 \x01(\v2\x11.warren.v1.MirrorH\x00R\x06mirrorB\x06\n" +
+	" \x01(\v2\x11.warren.v1.SecretB\x1dҥ\x19\x19\b\x02\x10\x01\x1a\x13secrets and configsH\x00R\x06secret\x12]\n" +
+	"\vsecret_data\x18\v \x01(\v2\x1b.warren.state.v1.SecretDataB\x1dҥ\x19\x19\b\x02\x10\x01\x1a\x13secrets and configsH\x00R\n" +
+	"secretData\x12>\n" +
+	"\x06volume\x18\f \x01(\v2\x11.warren.v1.VolumeB\x11ҥ\x19\r\b\x02\x10\x01\x1a\avolumesH\x00R\x06volume\x12K\n" +
+	"\vvolume_copy\x18\r \x01(\v2\x15.warren.v1.VolumeCopyB\x11ҥ\x19\r\b\x02\x10\x01\x1a\avolumesH\x00R\n" +
+	"volumeCopy\x12:\n" +
+	"\x05stack\x18\x0e \x01(\v2\x10.warren.v1.StackB\x10ҥ\x19\f\b\x02\x10\x01\x1a\x06stacksH\x00R\x05stack\x12M\n" +
+	"\fstack_deploy\x18\x0f \x01(\v2\x16.warren.v1.StackDeployB\x10ҥ\x19\f\b\x02\x10\x01\x1a\x06stacksH\x00R\vstackDeploy\x12F\n" +
+	"\bschedule\x18\x10 \x01(\v2\x13.warren.v1.ScheduleB\x13ҥ\x19\x0f\b\x02\x10\x01\x1a\tschedulesH\x00R\bschedule\x12A\n" +
+	"\x05image\x18\x11 \x01(\v2\x10.warren.v1.ImageB\x17ҥ\x19\x13\b\x03\x10\x01\x1a\rpushed imagesH\x00R\x05image\x12H\n" +
+	"\x06folder\x18\x12 \x01(\v2\x11.warren.v1.FolderB\x1bҥ\x19\x17\b\x04\x10\x01\x1a\x11folders of stacksH\x00R\x06folder\x12T\n" +
+	"\aaddress\x18\x13 \x01(\v2\x1a.warren.v1.FloatingAddressB\x1cҥ\x19\x18\b\x04\x10\x01\x1a\x12floating addressesH\x00R\aaddress\x12G\n" +
+	"\x06mirror\x18\x14 \x01(\v2\x11.warren.v1.MirrorB\x1aҥ\x19\x16\b\x04\x10\x01\x1a\x10mirrored volumesH\x00R\x06mirrorB\x06\n" +
 	"\x04kind\"]\n" +
 	"\x03Key\x12,\n" +
 	"\x05table\x18\x01 \x01(\x0e2\x16.warren.state.v1.TableR\x05table\x12\x0e\n" +
@@ -907,7 +907,7 @@ const file_warren_state_v1_transaction_proto_rawDesc = "" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x18\n" +
-	"\aobjects\x18\x03 \x01(\x04R\aobjects*\x99\x03\n" +
+	"\aobjects\x18\x03 \x01(\x04R\aobjects*\xb7\x03\n" +
 	"\x05Table\x12\x15\n" +
 	"\x11TABLE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rTABLE_CLUSTER\x10\x01\x12\x0e\n" +
@@ -930,10 +930,10 @@ const file_warren_state_v1_transaction_proto_rawDesc = "" +
 	"\vTABLE_STACK\x10\x0e\x12\x16\n" +
 	"\x12TABLE_STACK_DEPLOY\x10\x0f\x12\x12\n" +
 	"\x0eTABLE_SCHEDULE\x10\x10\x12\x0f\n" +
-	"\vTABLE_IMAGE\x10\x11\x12\x10\n" +
-	"\fTABLE_FOLDER\x10\x12\x12\x11\n" +
-	"\rTABLE_ADDRESS\x10\x13\x12\x10\n" +
-	"\fTABLE_MIRROR\x10\x14B8Z6github.com/cuemby/warren/proto/warren/state/v1;statev1b\x06proto3"
+	"\vTABLE_IMAGE\x10\x11\x12\x1a\n" +
+	"\fTABLE_FOLDER\x10\x12\x1a\bڥ\x19\x04\b\x04\x10\x01\x12\x1b\n" +
+	"\rTABLE_ADDRESS\x10\x13\x1a\bڥ\x19\x04\b\x04\x10\x01\x12\x1a\n" +
+	"\fTABLE_MIRROR\x10\x14\x1a\bڥ\x19\x04\b\x04\x10\x01B8Z6github.com/cuemby/warren/proto/warren/state/v1;statev1b\x06proto3"
 
 var (
 	file_warren_state_v1_transaction_proto_rawDescOnce sync.Once

@@ -195,7 +195,8 @@ export type Service = Message<"warren.v1.Service"> & {
   /**
    * The latest revisions whose programs have succeeded, if another service waits for this service to
    * complete. They do not run again. The rollout loop writes it. For a job, the API writes it when the
-   * next run starts, and only rollbacks skip such a run.
+   * next run starts, and only rollbacks skip such a run. Before format 4, only jobs have it, whose
+   * skipped runs are recorded as complete.
    *
    * @generated from field: repeated uint64 succeeded_revisions = 21;
    */
