@@ -1331,11 +1331,11 @@ const file_warren_v1_alert_proto_rawDesc = "" +
 	"\x14SMTP_TLS_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x12\x1d\n" +
 	"\x11SMTP_TLS_STARTTLS\x10\x01\x1a\x06ڥ\x19\x02\b\x04\x12\x1d\n" +
 	"\x11SMTP_TLS_IMPLICIT\x10\x02\x1a\x06ڥ\x19\x02\b\x04\x12\x19\n" +
-	"\rSMTP_TLS_NONE\x10\x03\x1a\x06ڥ\x19\x02\b\x042\x8d\x04\n" +
-	"\fAlertService\x12W\n" +
+	"\rSMTP_TLS_NONE\x10\x03\x1a\x06ڥ\x19\x02\b\x042\x8e\x04\n" +
+	"\fAlertService\x12X\n" +
 	"\n" +
-	"ListAlerts\x12\x1c.warren.v1.ListAlertsRequest\x1a\x1d.warren.v1.ListAlertsResponse\"\fʥ\x19\x05\n" +
-	"\x03\x01\x02\x03\x90\x02\x01\x12o\n" +
+	"ListAlerts\x12\x1c.warren.v1.ListAlertsRequest\x1a\x1d.warren.v1.ListAlertsResponse\"\rʥ\x19\x06\n" +
+	"\x04\x01\x02\x03\a\x90\x02\x01\x12o\n" +
 	"\x13CreateAlertReceiver\x12%.warren.v1.CreateAlertReceiverRequest\x1a&.warren.v1.CreateAlertReceiverResponse\"\tʥ\x19\x05\n" +
 	"\x01\x03\x18\x01\x12o\n" +
 	"\x13UpdateAlertReceiver\x12%.warren.v1.UpdateAlertReceiverRequest\x1a&.warren.v1.UpdateAlertReceiverResponse\"\tʥ\x19\x05\n" +

@@ -685,10 +685,11 @@ const file_warren_v1_event_proto_rawDesc = "" +
 	"\x12EVENT_OBJECT_STACK\x10\v\x12\x19\n" +
 	"\x15EVENT_OBJECT_SCHEDULE\x10\f\x12\x16\n" +
 	"\x12EVENT_OBJECT_IMAGE\x10\r\x12\"\n" +
-	"\x14EVENT_OBJECT_ADDRESS\x10\x0e\x1a\bڥ\x19\x04\b\x04\x10\x032i\n" +
-	"\fEventService\x12Y\n" +
-	"\vWatchEvents\x12\x1d.warren.v1.WatchEventsRequest\x1a\x1e.warren.v1.WatchEventsResponse\"\tʥ\x19\x05\n" +
-	"\x03\x01\x02\x030\x01B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
+	"\x14EVENT_OBJECT_ADDRESS\x10\x0e\x1a\bڥ\x19\x04\b\x04\x10\x032j\n" +
+	"\fEventService\x12Z\n" +
+	"\vWatchEvents\x12\x1d.warren.v1.WatchEventsRequest\x1a\x1e.warren.v1.WatchEventsResponse\"\n" +
+	"ʥ\x19\x06\n" +
+	"\x04\x01\x02\x03\a0\x01B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
 
 var (
 	file_warren_v1_event_proto_rawDescOnce sync.Once

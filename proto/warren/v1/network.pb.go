@@ -1778,16 +1778,16 @@ const file_warren_v1_network_proto_rawDesc = "" +
 	"\bProtocol\x12\x18\n" +
 	"\x14PROTOCOL_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fPROTOCOL_TCP\x10\x01\x12\x10\n" +
-	"\fPROTOCOL_UDP\x10\x022\xe6\x03\n" +
+	"\fPROTOCOL_UDP\x10\x022\xe8\x03\n" +
 	"\x0eNetworkService\x12^\n" +
 	"\rCreateNetwork\x12\x1f.warren.v1.CreateNetworkRequest\x1a .warren.v1.CreateNetworkResponse\"\n" +
 	"ʥ\x19\x06\n" +
-	"\x02\x02\x03\x18\x01\x12]\n" +
-	"\fListNetworks\x12\x1e.warren.v1.ListNetworksRequest\x1a\x1f.warren.v1.ListNetworksResponse\"\fʥ\x19\x05\n" +
-	"\x03\x01\x02\x03\x90\x02\x01\x12W\n" +
+	"\x02\x02\x03\x18\x01\x12^\n" +
+	"\fListNetworks\x12\x1e.warren.v1.ListNetworksRequest\x1a\x1f.warren.v1.ListNetworksResponse\"\rʥ\x19\x06\n" +
+	"\x04\x01\x02\x03\a\x90\x02\x01\x12X\n" +
 	"\n" +
-	"GetNetwork\x12\x1c.warren.v1.GetNetworkRequest\x1a\x1d.warren.v1.GetNetworkResponse\"\fʥ\x19\x05\n" +
-	"\x03\x01\x02\x03\x90\x02\x01\x12^\n" +
+	"GetNetwork\x12\x1c.warren.v1.GetNetworkRequest\x1a\x1d.warren.v1.GetNetworkResponse\"\rʥ\x19\x06\n" +
+	"\x04\x01\x02\x03\a\x90\x02\x01\x12^\n" +
 	"\rDeleteNetwork\x12\x1f.warren.v1.DeleteNetworkRequest\x1a .warren.v1.DeleteNetworkResponse\"\n" +
 	"ʥ\x19\x06\n" +
 	"\x02\x02\x03\x18\x01\x12\\\n" +

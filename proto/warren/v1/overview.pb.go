@@ -1012,10 +1012,11 @@ const file_warren_v1_overview_proto_rawDesc = "" +
 	"\x18SERVICE_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17SERVICE_KIND_REPLICATED\x10\x01\x12\x17\n" +
 	"\x13SERVICE_KIND_GLOBAL\x10\x02\x12\x14\n" +
-	"\x10SERVICE_KIND_JOB\x10\x032r\n" +
-	"\x0fOverviewService\x12_\n" +
-	"\rWatchOverview\x12\x1f.warren.v1.WatchOverviewRequest\x1a .warren.v1.WatchOverviewResponse\"\tʥ\x19\x05\n" +
-	"\x03\x01\x02\x030\x01B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
+	"\x10SERVICE_KIND_JOB\x10\x032s\n" +
+	"\x0fOverviewService\x12`\n" +
+	"\rWatchOverview\x12\x1f.warren.v1.WatchOverviewRequest\x1a .warren.v1.WatchOverviewResponse\"\n" +
+	"ʥ\x19\x06\n" +
+	"\x04\x01\x02\x03\a0\x01B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
 
 var (
 	file_warren_v1_overview_proto_rawDescOnce sync.Once

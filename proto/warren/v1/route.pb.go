@@ -2050,11 +2050,11 @@ const file_warren_v1_route_proto_rawDesc = "" +
 	"\fTaskProtocol\x12\x1d\n" +
 	"\x19TASK_PROTOCOL_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11TASK_PROTOCOL_H2C\x10\x01\x12\x17\n" +
-	"\x13TASK_PROTOCOL_HTTPS\x10\x022\xd3\x04\n" +
-	"\fRouteService\x12W\n" +
+	"\x13TASK_PROTOCOL_HTTPS\x10\x022\xd5\x04\n" +
+	"\fRouteService\x12X\n" +
 	"\n" +
-	"ListRoutes\x12\x1c.warren.v1.ListRoutesRequest\x1a\x1d.warren.v1.ListRoutesResponse\"\fʥ\x19\x05\n" +
-	"\x03\x01\x02\x03\x90\x02\x01\x12R\n" +
+	"ListRoutes\x12\x1c.warren.v1.ListRoutesRequest\x1a\x1d.warren.v1.ListRoutesResponse\"\rʥ\x19\x06\n" +
+	"\x04\x01\x02\x03\a\x90\x02\x01\x12R\n" +
 	"\tMoveRoute\x12\x1b.warren.v1.MoveRouteRequest\x1a\x1c.warren.v1.MoveRouteResponse\"\n" +
 	"ʥ\x19\x06\n" +
 	"\x02\x02\x03\x18\x01\x12c\n" +
@@ -2064,9 +2064,9 @@ const file_warren_v1_route_proto_rawDesc = "" +
 	"ʥ\x19\x06\n" +
 	"\x02\x02\x03\x18\x01\x12f\n" +
 	"\x10RotateInternalCA\x12\".warren.v1.RotateInternalCARequest\x1a#.warren.v1.RotateInternalCAResponse\"\tʥ\x19\x05\n" +
-	"\x01\x03\x18\x01\x12`\n" +
-	"\rGetInternalCA\x12\x1f.warren.v1.GetInternalCARequest\x1a .warren.v1.GetInternalCAResponse\"\fʥ\x19\x05\n" +
-	"\x03\x01\x02\x03\x90\x02\x01B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
+	"\x01\x03\x18\x01\x12a\n" +
+	"\rGetInternalCA\x12\x1f.warren.v1.GetInternalCARequest\x1a .warren.v1.GetInternalCAResponse\"\rʥ\x19\x06\n" +
+	"\x04\x01\x02\x03\a\x90\x02\x01B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
 
 var (
 	file_warren_v1_route_proto_rawDescOnce sync.Once

@@ -1727,11 +1727,12 @@ const file_warren_v1_system_proto_rawDesc = "" +
 	"\x12UPGRADE_STEP_CHECK\x10\x01\x12\x17\n" +
 	"\x13UPGRADE_STEP_WARREN\x10\x02\x12\x17\n" +
 	"\x13UPGRADE_STEP_SYSTEM\x10\x03\x12\x18\n" +
-	"\x14UPGRADE_STEP_RESTART\x10\x042\xfc\x02\n" +
-	"\rSystemService\x12V\n" +
+	"\x14UPGRADE_STEP_RESTART\x10\x042\xfd\x02\n" +
+	"\rSystemService\x12W\n" +
 	"\n" +
-	"WatchUsage\x12\x1c.warren.v1.WatchUsageRequest\x1a\x1d.warren.v1.WatchUsageResponse\"\tʥ\x19\x05\n" +
-	"\x03\x01\x02\x030\x01\x12\\\n" +
+	"WatchUsage\x12\x1c.warren.v1.WatchUsageRequest\x1a\x1d.warren.v1.WatchUsageResponse\"\n" +
+	"ʥ\x19\x06\n" +
+	"\x04\x01\x02\x03\a0\x01\x12\\\n" +
 	"\fGetDiskUsage\x12\x1e.warren.v1.GetDiskUsageRequest\x1a\x1f.warren.v1.GetDiskUsageResponse\"\tʥ\x19\x05\n" +
 	"\x03\x01\x02\x030\x01\x12Z\n" +
 	"\vPruneImages\x12\x1d.warren.v1.PruneImagesRequest\x1a\x1e.warren.v1.PruneImagesResponse\"\n" +

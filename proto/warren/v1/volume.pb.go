@@ -3005,15 +3005,15 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\x13MOVE_PHASE_STOPPING\x10\x02\x12\x18\n" +
 	"\x14MOVE_PHASE_FINISHING\x10\x03\x12\x17\n" +
 	"\x13MOVE_PHASE_STARTING\x10\x04\x12\x13\n" +
-	"\x0fMOVE_PHASE_DONE\x10\x052\xec\t\n" +
+	"\x0fMOVE_PHASE_DONE\x10\x052\xee\t\n" +
 	"\rVolumeService\x12[\n" +
 	"\fCreateVolume\x12\x1e.warren.v1.CreateVolumeRequest\x1a\x1f.warren.v1.CreateVolumeResponse\"\n" +
 	"ʥ\x19\x06\n" +
-	"\x02\x02\x03\x18\x01\x12Z\n" +
-	"\vListVolumes\x12\x1d.warren.v1.ListVolumesRequest\x1a\x1e.warren.v1.ListVolumesResponse\"\fʥ\x19\x05\n" +
-	"\x03\x01\x02\x03\x90\x02\x01\x12T\n" +
-	"\tGetVolume\x12\x1b.warren.v1.GetVolumeRequest\x1a\x1c.warren.v1.GetVolumeResponse\"\fʥ\x19\x05\n" +
-	"\x03\x01\x02\x03\x90\x02\x01\x12X\n" +
+	"\x02\x02\x03\x18\x01\x12[\n" +
+	"\vListVolumes\x12\x1d.warren.v1.ListVolumesRequest\x1a\x1e.warren.v1.ListVolumesResponse\"\rʥ\x19\x06\n" +
+	"\x04\x01\x02\x03\a\x90\x02\x01\x12U\n" +
+	"\tGetVolume\x12\x1b.warren.v1.GetVolumeRequest\x1a\x1c.warren.v1.GetVolumeResponse\"\rʥ\x19\x06\n" +
+	"\x04\x01\x02\x03\a\x90\x02\x01\x12X\n" +
 	"\vAdoptVolume\x12\x1d.warren.v1.AdoptVolumeRequest\x1a\x1e.warren.v1.AdoptVolumeResponse\"\n" +
 	"ʥ\x19\x06\n" +
 	"\x02\x02\x03\x18\x01\x12[\n" +
