@@ -7,10 +7,12 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/manager/rules/admission"
+	"github.com/cuemby/warren/internal/manager/rules/reach"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/together"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -86,6 +88,7 @@ type operator struct {
 	who            caller.Caller
 	// reserved is set if only administrators may give programs access to their nodes.
 	reserved bool
+	usages   func() map[usedObject][]usage // see usersOf
 }
 
 // reservation returns the words for who may give programs access to their nodes: a clause that follows
@@ -98,7 +101,10 @@ func (o operator) reservation() (clause, whom string) {
 }
 
 func operatorOf(s state.Snapshot, who caller.Caller) operator {
-	return operator{s, who, s.Cluster().GetSpec().GetReserveHostAccess() || pki.IsStackUser(who.Role)}
+	return operator{
+		Snapshot: s, who: who, reserved: s.Cluster().GetSpec().GetReserveHostAccess() || pki.IsStackUser(who.Role),
+		usages: sync.OnceValue(func() map[usedObject][]usage { return usagesIn(s) }),
+	}
 }
 
 // checkChange returns an error if the caller may not make a change. `then` is the state after the
@@ -117,12 +123,14 @@ func (o operator) checkChange(then state.Snapshot, change state.Change) error {
 			return err
 		}
 		sameLabels := maps.Equal(before.GetSpec().GetLabels(), after.GetSpec().GetLabels())
-		what, was, job := "schedule "+after.GetSpec().GetName(), before.GetSpec().GetJob(), after.GetSpec().GetJob()
-		return cmp.Or(o.checkAccess(what, was, job, sameLabels), o.checkNewMounts(what, was, job))
+		was, is := scheduleProgram(before), scheduleProgram(after)
+		same := sameLabels && keepsProgram(before.GetSpec().GetJob(), after.GetSpec().GetJob())
+		return cmp.Or(o.checkAccess(was, is, same), o.checkNewUses(then, was, is))
 	case *warrenv1.Service:
 		before, _ := change.Before.(*warrenv1.Service)
-		what := "service " + after.GetSpec().GetName()
-		return cmp.Or(o.checkAccess(what, before.GetSpec(), after.GetSpec(), true), o.checkNewMounts(what, before.GetSpec(), after.GetSpec()))
+		was, is := serviceProgram(o.Snapshot, before), serviceProgram(then, after)
+		return cmp.Or(o.checkAccess(was, is, keepsProgram(before.GetSpec(), after.GetSpec())), o.checkNewUses(then, was, is),
+			o.checkMaintenance(before, after), checkScheduleLabel(before, after))
 	case *warrenv1.VolumeCopy:
 		before, _ := change.Before.(*warrenv1.VolumeCopy)
 		return o.checkRestore(before, after)
@@ -130,19 +138,27 @@ func (o operator) checkChange(then state.Snapshot, change state.Change) error {
 		before, _ := change.Before.(*warrenv1.Mirror)
 		return o.checkMirrorRestore(before, after)
 	case *warrenv1.Volume:
-		folder := specs.NodeFolder(after.GetSpec().GetOptions())
-		if change.Before == nil && folder != "" && o.reserved && !admission.IsOffered(o.Snapshot, after.GetSpec().GetOptions()) {
-			clause, whom := o.reservation()
-			return refusal.Errorf(refusal.Forbidden, "volume %s would give access to %s on the nodes, %s: "+
-				"ask %s to create the volume; operators can then use it", after.GetSpec().GetName(), folder, clause, whom)
+		if change.Before == nil {
+			return o.checkNewVolume(then, after.GetSpec())
 		}
 	}
 	return nil
 }
 
+// checkScheduleLabel refuses a service that claims to be the job of a schedule. It would get the files and
+// the secrets of this schedule, and would not count for quotas.
+func checkScheduleLabel(before, after *warrenv1.Service) error {
+	schedule := after.GetSpec().GetLabels()[specs.ScheduleLabel]
+	if schedule == "" || schedule == before.GetSpec().GetLabels()[specs.ScheduleLabel] {
+		return nil
+	}
+	return refusal.Errorf(refusal.Forbidden, "service %s cannot have the label %s, which marks the jobs that schedules start: "+
+		"remove the label, or start a job with `warrenctl schedule run %s`", after.GetSpec().GetName(), specs.ScheduleLabel, schedule)
+}
+
 // checkValue refuses the new value of a secret or config if it decides over backups of the cluster,
 // or over a program that has access to its node: many programs run commands that are in their
-// configuration.
+// configuration. The secrets of its routes decide who can use it, and its error pages can contain scripts.
 func (o operator) checkValue(before, after *warrenv1.Secret) error {
 	if specs.CurrentVersion(before).GetNumber() == specs.CurrentVersion(after).GetNumber() {
 		return nil
@@ -169,8 +185,8 @@ func (o operator) checkNewValue(secret *warrenv1.Secret) error {
 	if schedule := o.clusterBackupWith(id); schedule != "" {
 		return refusal.Errorf(refusal.Forbidden, "%s protects the backups of the cluster (schedule %s): only an admin can change it", what, schedule)
 	}
-	for p := range programs(o.Snapshot) {
-		if why := o.moreRights(p, p.receives(id)); why != "" && specs.UsesSecret(p.task, id) {
+	for _, p := range o.usersOf(reach.Secret, id) {
+		if why := o.moreRights(p.program, p.receives(id)); why != "" {
 			return refusal.Errorf(refusal.Forbidden, "%s uses %s, and %s to change %s", p.name, what, why, value)
 		}
 	}
@@ -180,12 +196,12 @@ func (o operator) checkNewValue(secret *warrenv1.Secret) error {
 // moreRights returns which rights a program has that the caller does not have, and whom to ask for a
 // change, or "". The rights of its author in Docker's API count only if `docker` is set.
 func (o operator) moreRights(p program, docker bool) string {
-	if access := o.reservedAccess(p.service, p.task); len(access) > 0 {
+	if access := o.reservedAccess(p.Program); len(access) > 0 {
 		clause, whom := o.reservation()
 		return fmt.Sprintf("has access to its nodes (%s), %s: ask %s", strings.Join(access, ", "), clause, whom)
 	}
-	if docker && o.callsAsOther(p.task, p.author) {
-		return fmt.Sprintf("can use Docker's API with the rights of %s: ask an operator of the whole cluster", p.author)
+	if docker && o.callsAsOther(p.Task, p.Author) {
+		return fmt.Sprintf("can use Docker's API with the rights of %s: ask an operator of the whole cluster", p.Author)
 	}
 	return ""
 }
@@ -219,18 +235,24 @@ func (o operator) checkBackupSecrets(before, after *warrenv1.ScheduleSpec) error
 	return nil
 }
 
-// checkAccess refuses a spec that gives a program access to its node, unless the same program has
-// this access already. Its labels must stay, too: they decide which stack's users control it, and how
-// tools such as Traefik and swarm-cronjob expose and start it. `sameLabels` is false if the labels of the
-// schedule that contains the spec change.
-func (o operator) checkAccess(what string, before, after *warrenv1.ServiceSpec, sameLabels bool) error {
-	sameLabels = sameLabels && specs.SameLabels(before.GetLabels(), after.GetLabels())
-	access := o.reservedAccess(after.GetName(), after.GetTask())
-	if len(access) == 0 || sameLabels && proto.Equal(withoutAmounts(before), withoutAmounts(after)) {
+// keepsProgram reports whether a change keeps the program of a spec. Its labels must stay, too: they
+// decide which stack's users control it, and how tools such as Traefik and swarm-cronjob expose and
+// start it.
+func keepsProgram(before, after *warrenv1.ServiceSpec) bool {
+	return specs.SameLabels(before.GetLabels(), after.GetLabels()) && proto.Equal(withoutAmounts(before), withoutAmounts(after))
+}
+
+// checkAccess refuses a program with access to its node, unless it is the same program as before.
+func (o operator) checkAccess(before, after program, same bool) error {
+	if same {
+		return nil
+	}
+	what, access := after.name, o.reservedAccess(after.Program)
+	if len(access) == 0 {
 		return nil
 	}
 	clause, whom := o.reservation()
-	if len(o.reservedAccess(before.GetName(), before.GetTask())) > 0 {
+	if len(o.reservedAccess(before.Program)) > 0 {
 		return refusal.Errorf(refusal.Forbidden, "%s has access to its nodes (%s), %s: "+
 			"operators can only restart, scale and remove it, and change its limits and --update-… flags: ask %s to make this change",
 			what, strings.Join(access, ", "), clause, whom)
@@ -240,15 +262,15 @@ func (o operator) checkAccess(what string, before, after *warrenv1.ServiceSpec, 
 		what, strings.Join(access, ", "), clause, whom)
 }
 
-// reservedAccess returns the settings of a template that only administrators may choose. It is
-// empty if the cluster does not reserve access to the nodes. It includes the rights of the services
-// with which the service shares namespaces.
-func (o operator) reservedAccess(service string, task *warrenv1.TaskSpec) []string {
+// reservedAccess returns the settings of a program that only administrators may choose. It is
+// empty if the cluster does not reserve access to the nodes. It includes the rights that the program
+// gets through other services.
+func (o operator) reservedAccess(of admission.Program) []string {
 	if !o.reserved {
 		return nil
 	}
-	access := admission.SharedAccess(o.Snapshot, service, task)
-	for _, other := range together.Reach(o.Snapshot, service, task) {
+	access := of.SharedAccess(o.Snapshot)
+	for _, other := range together.Reach(o.Snapshot, of.Service, of.Task) {
 		if p := admission.CurrentProgram(o.Snapshot, other); o.callsAsOther(p.Task, p.Author) {
 			access = append(access, fmt.Sprintf("Docker socket of service %s, with the rights of %s", p.Service, p.Author))
 		}
@@ -290,7 +312,7 @@ func CheckEntry(ctx context.Context, s state.Snapshot, t *warrenv1.Task, purpose
 	if by := AuthorOf(revision); o.callsAsOther(template, by) {
 		return refusal.Errorf(refusal.Forbidden, "task %s can use Docker's API with the rights of %s: only operators of the whole cluster may run commands there", TaskName(s, t), by)
 	}
-	if access := o.reservedAccess(t.GetServiceName(), template); len(access) > 0 {
+	if access := o.reservedAccess(admission.ProgramOf(s.Service(t.GetServiceId()), revision)); len(access) > 0 {
 		clause, whom := o.reservation()
 		return refusal.Errorf(refusal.Forbidden, "task %s has access to its node (%s), %s: ask %s to run the command",
 			TaskName(s, t), strings.Join(access, ", "), clause, whom)

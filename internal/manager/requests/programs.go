@@ -4,6 +4,8 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/cuemby/warren/internal/manager/rules/admission"
+	"github.com/cuemby/warren/internal/manager/rules/reach"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -14,7 +16,7 @@ import (
 func Programs(s state.Snapshot) iter.Seq2[string, *warrenv1.TaskSpec] {
 	return func(yield func(string, *warrenv1.TaskSpec) bool) {
 		for p := range programs(s) {
-			if !p.replaced && !yield(p.name, p.task) {
+			if !p.replaced && !yield(p.name, p.Task) {
 				return
 			}
 		}
@@ -23,14 +25,24 @@ func Programs(s state.Snapshot) iter.Seq2[string, *warrenv1.TaskSpec] {
 
 // program is what a service or a schedule runs.
 type program struct {
-	name    string // such as "service web"
-	service string // the name that templates of mounts use
-	stack   string
-	task    *warrenv1.TaskSpec
-	author  string // see AuthorOf
+	admission.Program
+	name string // such as "service web"
+	spec reach.Spec
 	// replaced is set if a rollout replaces the program by the next program of the same service.
-	replaced  bool
-	scheduled bool
+	replaced bool
+}
+
+func serviceProgram(s state.Snapshot, service *warrenv1.Service) program {
+	p := program{Program: admission.CurrentProgram(s, service), name: "service " + service.GetSpec().GetName(), spec: service.GetSpec()}
+	p.Task = service.GetSpec().GetTask() // s may not have the revision
+	return p
+}
+
+func scheduleProgram(schedule *warrenv1.Schedule) program {
+	spec, job := schedule.GetSpec(), schedule.GetSpec().GetJob()
+	return program{name: "schedule " + spec.GetName(), spec: spec, Program: admission.Program{
+		Stack: job.GetLabels()[specs.StackLabel], Task: job.GetTask(), Author: AuthorOf(schedule), Schedule: spec.GetName(),
+	}}
 }
 
 // programs is like Programs, but while a rollout replaces a program, it also yields the old one.
@@ -40,34 +52,30 @@ func programs(s state.Snapshot) iter.Seq[program] {
 			if IsScheduled(service) {
 				continue
 			}
-			spec, id := service.GetSpec(), service.GetMeta().GetId()
-			p := program{
-				name: "service " + spec.GetName(), service: spec.GetName(), stack: spec.GetLabels()[specs.StackLabel],
-				task: spec.GetTask(), author: AuthorOf(s.Revision(id, service.GetRevision())),
-			}
+			p := serviceProgram(s, service)
 			if !yield(p) {
 				return
 			}
-			if old := s.Revision(id, service.GetRollout().GetFrom()); old != nil && Underway(service.GetRollout()) {
-				p.task, p.author, p.replaced = old.GetTask(), AuthorOf(old), true
+			if old := s.Revision(service.GetMeta().GetId(), service.GetRollout().GetFrom()); old != nil && Underway(service.GetRollout()) {
+				p.Program, p.replaced = admission.ProgramOf(service, old), true
+				p.spec = &warrenv1.ServiceSpec{Name: p.Service, Task: p.Task}
 				if !yield(p) {
 					return
 				}
 			}
 		}
 		for schedule := range s.Schedules() {
-			name, job := schedule.GetSpec().GetName(), schedule.GetSpec().GetJob()
-			if job != nil && !yield(program{name: "schedule " + name, stack: job.GetLabels()[specs.StackLabel], task: job.GetTask(), author: AuthorOf(schedule), scheduled: true}) {
+			if schedule.GetSpec().GetJob() != nil && !yield(scheduleProgram(schedule)) {
 				return
 			}
 		}
 	}
 }
 
-// receives reports whether the program receives the next value of a secret or config without a change
-// of its service. The program then keeps the rights of its author.
+// receives reports whether the next value of a secret or config that the program uses takes effect
+// without a change of its service. The program then keeps the rights of its author.
 func (p program) receives(id string) bool {
-	return slices.ContainsFunc(p.task.GetContainer().GetSecrets(), func(u *warrenv1.SecretUse) bool {
-		return SecretIDOf(u) == id && (p.scheduled || specs.FollowsSecret(u))
-	})
+	follows := func(u *warrenv1.SecretUse) bool { return SecretIDOf(u) == id && specs.FollowsSecret(u) }
+	onlyInRoutes := !specs.UsesSecret(p.Task, id)
+	return p.Schedule != "" || onlyInRoutes || slices.ContainsFunc(p.Task.GetContainer().GetSecrets(), follows)
 }

@@ -63,9 +63,8 @@ func imagesOfRevision(service *warrenv1.Service, r *warrenv1.Revision) programIm
 }
 
 func imagesOfSchedule(schedule *warrenv1.Schedule) programImages {
-	job := schedule.GetSpec().GetJob()
-	p := admission.Program{Stack: job.GetLabels()[specs.StackLabel], Task: job.GetTask(), Author: AuthorOf(schedule)}
-	return programImages{p, specs.Images(job.GetTask())}
+	p := scheduleProgram(schedule)
+	return programImages{p.Program, specs.Images(p.Task)}
 }
 
 // check returns an error for the first image that the program must not get. The program may keep an
@@ -106,12 +105,12 @@ func digestOf(image string) string {
 // `then` is the state after the request.
 func (o operator) checkImages(then state.Snapshot) error {
 	for p := range programs(o.Snapshot) {
-		for _, image := range specs.Images(p.task) {
-			if o.PushedFor(p.stack, image).GetDigest() == then.PushedFor(p.stack, image).GetDigest() {
+		for _, image := range specs.Images(p.Task) {
+			if o.PushedFor(p.Stack, image).GetDigest() == then.PushedFor(p.Stack, image).GetDigest() {
 				continue
 			}
 			image, _, _ = strings.Cut(image, "@")
-			if u := StackUserOf(o.Snapshot, o.who); pki.IsStackUser(o.who.Role) && u.checkStack(p.stack) != nil {
+			if u := StackUserOf(o.Snapshot, o.who); pki.IsStackUser(o.who.Role) && u.checkStack(p.Stack) != nil {
 				return u.refuse("and other services or schedules use image %s: ask an operator of the whole cluster", image)
 			}
 			if why := o.moreRights(p, true); why != "" {

@@ -60,6 +60,26 @@ func TestStackUserCannotCallOtherServicesThroughRoutes(t *testing.T) {
 	Refused(t, deploy(&warrenv1.Route{ForwardAuth: signIn}), connect.CodePermissionDenied, "with its page /admin")
 }
 
+func TestStackUserCannotRedefineMiddleware(t *testing.T) {
+	s := ServeSecrets(t, statetest.Node("n1"))
+	s.Created("gate", sharing("sso", "gate"))
+	deploy := func(shared ...*warrenv1.SharedAuth) error {
+		web := Spec("shop_web")
+		web.SharedAuths = shared
+		web.Routes = []*warrenv1.Route{{Host: "shop.test", ForwardAuth: &warrenv1.ForwardAuth{Middlewares: []string{"sso"}}}}
+		_, err := s.Deploy(StackOf("k1", web))
+		return err
+	}
+	if err := deploy(); err != nil {
+		t.Fatal(err)
+	}
+	s.AsStackUser(StackDeployer)
+	Refused(t, deploy(&warrenv1.SharedAuth{Name: "sso", Auth: authOf("gate", "/admin")}), connect.CodePermissionDenied, "gate/admin")
+	if err := deploy(&warrenv1.SharedAuth{Name: "sso", Auth: authOf("shop_web", "/verify")}); err != nil {
+		t.Errorf("a definition with a service of the own stack: %v", err)
+	}
+}
+
 func TestStackUserCannotBecomeAuthServiceOfOthers(t *testing.T) {
 	s := ServeSecrets(t, statetest.Node("n1"))
 	root := s.Caller

@@ -34,11 +34,8 @@ func HasSecrets(s state.Snapshot, task *warrenv1.TaskSpec) bool {
 func SchedulesUsing(s state.Snapshot, id string) []string {
 	var names []string
 	for schedule := range s.Schedules() {
-		for used := range specs.ScheduleSecrets(schedule.GetSpec()) {
-			if used == id {
-				names = append(names, schedule.GetSpec().GetName())
-				break
-			}
+		if needsSecret(schedule.GetSpec(), id) {
+			names = append(names, schedule.GetSpec().GetName())
 		}
 	}
 	return names

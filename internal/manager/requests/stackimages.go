@@ -80,17 +80,6 @@ func (u StackUser) isForeignDigest(s state.Snapshot, digest string) (foreign boo
 	return foreign
 }
 
-// foreignImages describes the images of a template that other stacks have pushed. A template can name
-// them only by their digests, because their tags mean nothing outside their stack.
-func (u StackUser) foreignImages(s state.Snapshot, task *warrenv1.TaskSpec) (uses []string) {
-	for _, image := range specs.Images(task) {
-		if digest := digestOf(image); digest != "" && u.isForeignDigest(s, digest) {
-			uses = append(uses, "image "+digest+" of another stack")
-		}
-	}
-	return uses
-}
-
 // ownImages removes the images of other stacks from a list.
 func (u StackUser) ownImages(s state.Snapshot, list *warrenv1.ListImagesResponse) {
 	list.Images = slices.DeleteFunc(list.GetImages(), func(e *warrenv1.ImageEntry) bool { return !u.OwnsImage(e.GetImage()) })

@@ -253,12 +253,6 @@ func (u StackUser) OwnPart(s state.Snapshot, answer any) {
 // let a program of these stacks use something outside them. `before` and `after` are the states
 // around the changes.
 func (u StackUser) checkChanges(before, after state.Snapshot, changes []state.Change) error {
-	allowed := map[string]bool{} // what the programs of the stacks use already
-	for _, o := range u.programs(before) {
-		for _, use := range u.foreign(before, o) {
-			allowed[use] = true
-		}
-	}
 	for _, c := range changes {
 		if c.Before != nil && !u.owns(before, c.Before) || c.After != nil && !u.owns(after, c.After) {
 			if sameContent(c.Before, c.After) || u.renews(c) {
@@ -267,16 +261,8 @@ func (u StackUser) checkChanges(before, after state.Snapshot, changes []state.Ch
 			return u.refuse("and this would move an object to another stack, or change one there, such as a service that uses the same secret: " +
 				"ask an operator of the whole cluster")
 		}
-		if err := u.checkInternal(after, c); err != nil {
-			return err
-		}
-		for _, use := range u.foreign(after, c.After) {
-			if !allowed[use] {
-				return u.refuse("and its programs may not use %s: ask an operator of the whole cluster to deploy this change; later deploys may contain it", use)
-			}
-		}
 	}
-	return nil
+	return u.checkReach(before, after, changes)
 }
 
 // programs returns the services, schedules and volumes of the user's stacks.
@@ -349,93 +335,6 @@ func (u StackUser) owns(s state.Snapshot, o state.Object) bool {
 		return secret == nil || u.has(secret.GetSpec())
 	}
 	return false
-}
-
-// foreign returns what an object lets programs reach outside the user's stacks: networks, secrets,
-// configs, volumes, file servers, folders of the nodes, and the requests of other services.
-func (u StackUser) foreign(s state.Snapshot, o state.Object) (uses []string) {
-	var spec *warrenv1.ServiceSpec
-	switch o := o.(type) {
-	case *warrenv1.Service:
-		spec = o.GetSpec()
-	case *warrenv1.Schedule:
-		if b := specs.BackupOf(o.GetSpec()); b != nil { // it could send any volume to any server
-			return []string{fmt.Sprintf("backups of volume %s to %s %s", o.GetSpec().GetVolumeBackup().GetVolume(), b.GetTo(), b.GetS3().GetEndpoint())}
-		}
-		spec = o.GetSpec().GetJob()
-	case *warrenv1.Volume:
-		return append(files(o.GetSpec().GetOptions()), u.foreignName(o.GetSpec().GetName())...)
-	}
-	if spec == nil {
-		return nil
-	}
-	uses = append(uses, u.foreignImages(s, spec.GetTask())...)
-	uses = append(uses, u.foreignBackends(s, spec)...)
-	for _, route := range spec.GetRoutes() {
-		if u.sharesHost(s, route.GetHost()) {
-			uses = append(uses, "the route "+specs.RouteAddress(route)+", whose host name also leads to a service outside the stack")
-		}
-	}
-	uses = append(uses, u.foreignProviders(s, spec.GetTask())...)
-	uses = append(uses, u.foreignAddresses(s, spec)...)
-	for name := range specs.Networks(spec) {
-		if !u.has(s.Network(name).GetSpec()) {
-			uses = append(uses, "network "+name)
-		}
-	}
-	secret := func(kind warrenv1.SecretKind, name string) {
-		if !u.has(s.Secret(specs.SecretID(kind, name)).GetSpec()) {
-			uses = append(uses, specs.SecretKindName(kind)+" "+name)
-		}
-	}
-	for _, use := range spec.GetTask().GetContainer().GetSecrets() {
-		secret(use.GetKind(), use.GetName())
-	}
-	for name := range specs.RouteSecrets(spec) {
-		secret(warrenv1.SecretKind_SECRET_KIND_SECRET, name)
-	}
-	for _, m := range spec.GetTask().GetContainer().GetMounts() {
-		uses = append(uses, files(m.GetVolume().GetOptions())...)
-		if name, err := specs.VolumeName(m, spec.GetName(), 1); err == nil && specs.IsNamedVolume(m) {
-			uses = append(uses, u.foreignName(name)...) // the first task creates a missing volume
-		}
-		for volume := range s.Volumes() {
-			if _, used := specs.UsesVolume(m, spec.GetName(), volume.GetSpec().GetName()); used && !u.has(volume.GetSpec()) {
-				uses = append(uses, "volume "+volume.GetSpec().GetName())
-			}
-		}
-	}
-	return uses
-}
-
-// sharesHost reports whether a service outside the user's stacks has a route for a host name, or for a
-// wildcard that matches it. Another route for this name could take a part of the service's requests.
-func (u StackUser) sharesHost(s state.Snapshot, host string) bool {
-	_, domain, _ := strings.Cut(host, ".")
-	matches := func(r *warrenv1.Route) bool { return r.GetHost() == host || r.GetHost() == "*."+domain }
-	for service := range s.Services() {
-		if slices.ContainsFunc(service.GetSpec().GetRoutes(), matches) && !u.has(service.GetSpec()) {
-			return true
-		}
-	}
-	return false
-}
-
-// foreignName describes a volume whose name does not start with that of one of the user's stacks. If the
-// user could create such a volume, other services could later store their data in it without noticing.
-func (u StackUser) foreignName(volume string) []string {
-	if slices.ContainsFunc(u.stacks, func(stack string) bool { return strings.HasPrefix(volume, stack+"_") }) {
-		return nil
-	}
-	return []string{"volume " + volume}
-}
-
-// files returns what a volume with these options mounts, if other stacks can mount it too.
-func files(options map[string]string) []string {
-	if specs.IsLocalVolume(options) || options["type"] == "tmpfs" {
-		return nil
-	}
-	return []string{fmt.Sprintf("the files %s (%s)", options["device"], options["type"])}
 }
 
 // HideHolder removes the name of another stack's service from the error of a stack's user, if the error

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cuemby/warren/internal/id"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/rules/reach"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -363,9 +364,12 @@ func (c *Choice) adopt(f *folder, root *warrenv1.VolumeFolder, v *warrenv1.Volum
 
 func (c *Choice) nameTaken(name string) bool { return c.s.VolumeByName(name) != nil || c.inUse(name) }
 
-// inUse reports whether a service, the request or a folder has a volume with this name.
+// inUse reports whether a service, a schedule, the request or a folder has a volume with this name.
 func (c *Choice) inUse(name string) bool {
 	for range requests.VolumeUsers(c.s, name) {
+		return true
+	}
+	if requests.NotScheduled(c.s, reach.Volume, name) != nil {
 		return true
 	}
 	return slices.ContainsFunc(c.volumes, func(v *warrenv1.Volume) bool { return v.GetSpec().GetName() == name }) ||

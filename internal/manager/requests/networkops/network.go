@@ -6,6 +6,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/dispatch/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/rules/admission"
+	"github.com/cuemby/warren/internal/manager/rules/reach"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/reason"
@@ -105,7 +106,7 @@ func remove(s state.Snapshot, t *state.Transaction, _ requests.Call, req *warren
 		return nil, refusal.NotPossible("network %s cannot be deleted: %s on it: run `warrenctl service update --network-rm %s` for each of them first",
 			name, requests.AreOn(on), name)
 	}
-	if err := requests.NotScheduled(s, "network "+name, func(spec *warrenv1.ScheduleSpec) bool { return requests.NeedsNetwork(spec, name) }); err != nil {
+	if err := requests.NotScheduled(s, reach.Network, name); err != nil {
 		return nil, err
 	}
 	t.Delete(n)

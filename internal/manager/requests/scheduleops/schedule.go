@@ -50,7 +50,7 @@ func (h *Handler) CreateSchedule(ctx context.Context, req *warrenv1.CreateSchedu
 	spec := req.GetSpec()
 	var created *warrenv1.Schedule
 	after, err := h.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
-		if err := CheckSchedule(ctx, s, spec); err != nil {
+		if err := checkWithoutDeploy(ctx, s, spec); err != nil {
 			return err
 		}
 		if s.Schedule(spec.GetName()) != nil {
@@ -154,7 +154,7 @@ func (h *Handler) UpdateSchedule(ctx context.Context, req *warrenv1.UpdateSchedu
 			return err
 		}
 		if !onlyPauses(schedule.GetSpec(), spec) {
-			if err := CheckSchedule(ctx, s, spec); err != nil {
+			if err := checkWithoutDeploy(ctx, s, spec); err != nil {
 				return err
 			}
 		}

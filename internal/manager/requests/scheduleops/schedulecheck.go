@@ -60,6 +60,15 @@ func CheckSchedule(ctx context.Context, s state.Snapshot, spec *warrenv1.Schedul
 	return checkScheduledBackup(s, spec.GetVolumeBackup().GetBackup(), "spec.volume_backup.backup")
 }
 
+// checkWithoutDeploy is CheckSchedule for requests other than deploys. The schedule can keep the files of
+// its stack, but cannot get others.
+func checkWithoutDeploy(ctx context.Context, s state.Snapshot, spec *warrenv1.ScheduleSpec) error {
+	if err := CheckSchedule(ctx, s, spec); err != nil {
+		return err
+	}
+	return refusal.In("spec.job", admission.CheckScheduledFiles(s, spec.GetName(), spec.GetJob()))
+}
+
 // CheckSameAction refuses an update that makes a schedule start jobs instead of backups, or the
 // reverse. After a change of the leader, nobody would end a backup that was running before such an
 // update.

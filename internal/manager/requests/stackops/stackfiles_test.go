@@ -95,6 +95,17 @@ func TestOnlyDeploysGiveFiles(t *testing.T) {
 	}})
 	Refused(t, err, connect.CodeInvalidArgument, "only its deploys")
 
+	schedule := Nightly(func(spec *warrenv1.ScheduleSpec) { spec.GetJob().Labels = web().GetLabels() })
+	reading := proto.CloneOf(schedule)
+	reading.GetJob().Task = web().GetTask()
+	for _, dryRun := range []bool{true, false} {
+		_, err = Call(s, s.Schedules.CreateSchedule, &warrenv1.CreateScheduleRequest{Spec: reading, DryRun: dryRun})
+		Refused(t, err, connect.CodeInvalidArgument, "only its deploys")
+	}
+	Must(s, s.Schedules.CreateSchedule, &warrenv1.CreateScheduleRequest{Spec: schedule})
+	_, err = Call(s, s.Schedules.UpdateSchedule, &warrenv1.UpdateScheduleRequest{Spec: reading})
+	Refused(t, err, connect.CodeInvalidArgument, "only its deploys")
+
 	name := specs.FilesName("shop", "./app.conf")
 	_, listed := Call(s, s.Secrets.ListSecrets, &warrenv1.ListSecretsRequest{Kind: specs.FilesKind})
 	_, updated := Call(s, s.Secrets.UpdateSecret, &warrenv1.UpdateSecretRequest{Kind: specs.FilesKind, Name: name, Value: []byte("x")})
@@ -119,6 +130,24 @@ func TestOnlyDeploysGiveFiles(t *testing.T) {
 		t.Errorf("the service still receives %v", uses)
 	}
 	Must(s, s.Services.RollBackService, &warrenv1.RollBackServiceRequest{Ref: "shop_web"})
+}
+
+func TestScheduleKeepsFilesOfItsDeploy(t *testing.T) {
+	s := ServeSecrets(t, Olga)
+	deployFiles(s, "one", createdWithFiles...)
+	web := s.Store.Snapshot().ServiceByName("shop_web").GetSpec()
+	report := Nightly(func(spec *warrenv1.ScheduleSpec) { spec.Name, spec.GetJob().Task = "shop_report", web.GetTask() })
+	Must(s, s.Stacks.DeployStack, &warrenv1.DeployStackRequest{Name: "shop", AllowWaiting: true, Spec: &warrenv1.StackSpec{
+		Schedules: []*warrenv1.ScheduleSpec{report},
+	}})
+	s.As(OperatorRole)
+	report = proto.CloneOf(s.Store.Snapshot().Schedule("shop_report").GetSpec())
+	report.Cron = "@hourly"
+	Must(s, s.Schedules.UpdateSchedule, &warrenv1.UpdateScheduleRequest{Spec: report})
+
+	// Only the schedules loop creates its jobs.
+	_, err := Call(s, s.Services.CreateService, &warrenv1.CreateServiceRequest{Spec: specs.ScheduledJob(report, 7)})
+	Refused(t, err, connect.CodePermissionDenied, "label warren.schedule", "warrenctl schedule run shop_report")
 }
 
 func TestFilesSurviveUpdateThroughDockerAPI(t *testing.T) {

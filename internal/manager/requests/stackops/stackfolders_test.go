@@ -77,6 +77,17 @@ func TestWrittenVolumeRestartsNothing(t *testing.T) {
 	Refused(t, err, connect.CodeFailedPrecondition, "which had the data of ./db, was deleted")
 }
 
+// Otherwise a user could name the volume in a schedule first, and get the folder with a later deploy.
+func TestFolderAvoidsVolumeNameOfSchedule(t *testing.T) {
+	s := ServeSecrets(t)
+	Must(s, s.Schedules.CreateSchedule, &warrenv1.CreateScheduleRequest{Spec: Nightly(func(spec *warrenv1.ScheduleSpec) {
+		spec.GetJob().Task.Container.Mounts = []*warrenv1.Mount{{Type: warrenv1.MountType_MOUNT_TYPE_VOLUME, Source: "shop_folder-db", Target: "/db"}}
+	})})
+	if volume := deployWritable(s, "one").GetFolders()[0].GetFolder().GetVolume(); volume != "shop_folder-db-2" {
+		t.Errorf("the folder has the volume %s", volume)
+	}
+}
+
 func TestOnlyManagersSetFolderOfVolume(t *testing.T) {
 	_, err := ServeSecrets(t).Deploy(&warrenv1.DeployStackRequest{Name: "shop", Spec: &warrenv1.StackSpec{
 		Volumes: []*warrenv1.VolumeSpec{{Name: "shop_etc", Folder: &warrenv1.VolumeFolder{Path: "/etc", NodePath: "/etc"}}},

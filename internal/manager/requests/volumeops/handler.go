@@ -16,6 +16,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/rules/condition"
 	"github.com/cuemby/warren/internal/manager/rules/mirroring"
+	"github.com/cuemby/warren/internal/manager/rules/reach"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -293,7 +294,7 @@ func checkUnused(s state.Snapshot, volume *warrenv1.Volume) error {
 	if using := requests.ServicesWithTasks(s, uses); len(using) > 0 {
 		return refusal.NotPossible("volume %s cannot be deleted yet: old tasks of %s use it: wait until they have stopped", name, strings.Join(using, ", "))
 	}
-	return requests.NotScheduled(s, "volume "+name, func(spec *warrenv1.ScheduleSpec) bool { return requests.NeedsVolume(spec, name) })
+	return requests.NotScheduled(s, reach.Volume, name)
 }
 
 // notHeld returns an error if a command, such as a backup, works on the files of a copy.

@@ -76,8 +76,8 @@ func Create(s state.Snapshot, t *state.Transaction, id string, spec *warrenv1.Se
 	}
 	service := NewService(id, admitted, by, trace)
 	revision := NewRevision(s, service, Image{Platforms: spec.GetPlacement().GetImagePlatforms(), RightsOf: rightsOf})
-	if spec.GetLabels()[specs.ScheduleLabel] != "" { // requests.CheckRights checks the services of users
-		if err := cmp.Or(checkScheduledFiles(s, spec), checkScheduledImages(s, ProgramOf(service, revision))); err != nil {
+	if schedule := spec.GetLabels()[specs.ScheduleLabel]; schedule != "" { // requests.CheckRights checks the services of users
+		if err := cmp.Or(CheckScheduledFiles(s, schedule, spec), checkScheduledImages(s, ProgramOf(service, revision))); err != nil {
 			return nil, err
 		}
 	}

@@ -27,7 +27,7 @@ func assignFiles(s state.Snapshot, before *warrenv1.Service, spec *warrenv1.Serv
 			continue
 		}
 		stack := s.Secret(specs.SecretID(specs.FilesKind, name)).GetSpec().GetLabels()[specs.StackLabel]
-		scheduled := before == nil && spec.GetLabels()[specs.ScheduleLabel] != "" // see checkScheduledFiles
+		scheduled := before == nil && spec.GetLabels()[specs.ScheduleLabel] != "" // see CheckScheduledFiles
 		if stack == "" || stack != spec.GetLabels()[specs.StackLabel] || !scheduled && !hasFiles(s, spec.GetName(), name) {
 			broken.foreignFiles(m)
 		}
@@ -35,9 +35,9 @@ func assignFiles(s state.Snapshot, before *warrenv1.Service, spec *warrenv1.Serv
 	return spec, broken.err()
 }
 
-// checkScheduledFiles checks that the run of a schedule mounts only the files that its schedule has.
-func checkScheduledFiles(s state.Snapshot, run *warrenv1.ServiceSpec) error {
-	job := s.Schedule(run.GetLabels()[specs.ScheduleLabel]).GetSpec().GetJob()
+// CheckScheduledFiles checks that a job mounts only the files that the stored schedule has.
+func CheckScheduledFiles(s state.Snapshot, schedule string, run *warrenv1.ServiceSpec) error {
+	job := s.Schedule(schedule).GetSpec().GetJob()
 	var broken problems
 	for _, m := range run.GetTask().GetContainer().GetMounts() {
 		if name := specs.MountedFiles(m); name != "" && !mountsFiles(job.GetTask(), name) {

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
+	"github.com/cuemby/warren/internal/manager/rules/reach"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
 	"github.com/cuemby/warren/internal/manager/rules/together"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -27,14 +27,14 @@ type Program struct {
 	Task  *warrenv1.TaskSpec
 	// Author is the user whose rights the program has in Docker's API.
 	Author string
-	// Service is the name of the program's service, if it has one.
-	Service string
+	// Service or Schedule is the name of the object that runs the program.
+	Service, Schedule string
 }
 
 // ProgramOf returns the program of a service's revision.
 func ProgramOf(service *warrenv1.Service, r *warrenv1.Revision) Program {
 	stack := service.GetSpec().GetLabels()[specs.StackLabel]
-	return Program{stack, r.GetTask(), cmp.Or(r.GetRightsOf(), r.GetWrittenBy()), service.GetSpec().GetName()}
+	return Program{Stack: stack, Task: r.GetTask(), Author: cmp.Or(r.GetRightsOf(), r.GetWrittenBy()), Service: service.GetSpec().GetName()}
 }
 
 // CurrentProgram returns the program of a service's current revision.
@@ -62,12 +62,17 @@ func (p Program) Role(s state.Snapshot) (role warrenv1.Role, rights string) {
 			role, rights = its, "shares namespaces with service "+other.GetSpec().GetName()+", which "+text
 		}
 	}
+	for _, other := range p.callers(s) {
+		if its, text := CurrentProgram(s, other).ownRole(s); its == warrenv1.Role_ROLE_ADMIN && its != role {
+			role, rights = its, "answers for the routes of service "+other.GetSpec().GetName()+", which "+text
+		}
+	}
 	return role, rights
 }
 
-// ownRole is like Role, without the rights of the services with which the program shares namespaces.
+// ownRole is like Role, without the rights that the program gets through other services.
 func (p Program) ownRole(s state.Snapshot) (role warrenv1.Role, rights string) {
-	if access := HostAccess(s, p.Task); len(access) > 0 {
+	if access := p.HostAccess(s); len(access) > 0 {
 		rights = fmt.Sprintf("has access to its nodes (%s)", strings.Join(access, ", "))
 		if s.Cluster().GetSpec().GetReserveHostAccess() {
 			return warrenv1.Role_ROLE_ADMIN, rights + ", which this cluster reserves for admins"
@@ -153,24 +158,58 @@ func checkScheduledImages(s state.Snapshot, p Program) error {
 	return nil
 }
 
-// HostAccess is like specs.HostAccess, but leaves out the folders that an admin offers as volumes.
-func HostAccess(s state.Snapshot, task *warrenv1.TaskSpec) []string {
-	task = proto.CloneOf(task)
-	if c := task.GetContainer(); c != nil {
-		c.Mounts = slices.DeleteFunc(c.GetMounts(), func(m *warrenv1.Mount) bool {
-			return IsOffered(s, m.GetVolume().GetOptions())
-		})
+// HostAccess returns the settings that give the program access to its node.
+func (p Program) HostAccess(s state.Snapshot) []string {
+	spec := &warrenv1.ServiceSpec{Name: p.Service, Task: p.Task}
+	if p.Schedule != "" {
+		return reach.HostAccess(s, &warrenv1.ScheduleSpec{Name: p.Schedule, Action: &warrenv1.ScheduleSpec_Job{Job: spec}})
 	}
-	return specs.HostAccess(task)
+	return reach.HostAccess(s, spec)
 }
 
-// IsOffered reports whether a volume with the same folder of the nodes exists. All operators can use
-// this volume.
-func IsOffered(s state.Snapshot, options map[string]string) bool {
-	for v := range s.Volumes() {
-		if specs.NodeFolder(options) != "" && specs.SameVolumeOptions(v.GetSpec().GetOptions(), options) {
-			return true
+// SharedAccess is like HostAccess, but also returns the access that the program gets through other
+// services: those with which it shares namespaces, and its callers.
+func (p Program) SharedAccess(s state.Snapshot) []string {
+	access := p.HostAccess(s)
+	add := func(other *warrenv1.Service, how string) {
+		its := Program{Service: other.GetSpec().GetName(), Task: other.GetSpec().GetTask()}
+		settings := its.HostAccess(s)
+		if r := other.GetRollout(); len(settings) == 0 && rolloutpolicy.Underway(r) { // old tasks may still run
+			settings = ProgramOf(other, s.Revision(other.GetMeta().GetId(), r.GetFrom())).HostAccess(s)
+		}
+		for _, setting := range settings {
+			access = append(access, setting+" of service "+its.Service+how)
 		}
 	}
-	return false
+	for _, other := range together.Reach(s, p.Service, p.Task) {
+		add(other, "")
+	}
+	for _, other := range p.callers(s) {
+		add(other, ", whose routes call it")
+	}
+	return access
+}
+
+// callers returns the other services whose routes use the program as their auth service, or for their
+// error pages. The program decides who can use them, or which scripts run under their host names. This
+// counts only if the cluster reserves host access for admins: otherwise one bind mount behind a shared
+// auth service would lock out the users of this service's stack.
+func (p Program) callers(s state.Snapshot) (all []*warrenv1.Service) {
+	if p.Service == "" || !s.Cluster().GetSpec().GetReserveHostAccess() {
+		return nil
+	}
+	calls := func(r *warrenv1.Route) bool {
+		for b := range specs.RouteBackends(r) {
+			if b.GetService() == p.Service && b.GetStack() == p.Stack {
+				return true
+			}
+		}
+		return false
+	}
+	for other := range s.Services() {
+		if spec := other.GetSpec(); spec.GetName() != p.Service && slices.ContainsFunc(spec.GetRoutes(), calls) {
+			all = append(all, other)
+		}
+	}
+	return all
 }

@@ -20,10 +20,10 @@ func TestProgramDistrustsImage(t *testing.T) {
 		user("ada", warrenv1.Role_ROLE_ADMIN), user("olga", operator), user("dev", warrenv1.Role_ROLE_STACK_OPERATOR, "shop"),
 		user("ci", deployer, "shop"), user("ci2", deployer, "shop"), user("both", deployer, "shop", "bank")).Snapshot()
 	docker := func(author string) Program {
-		return Program{"shop", &warrenv1.TaskSpec{Container: &warrenv1.ContainerSpec{DockerSocket: warrenv1.DockerSocket_DOCKER_SOCKET_WRITE}}, author, ""}
+		return Program{"shop", &warrenv1.TaskSpec{Container: &warrenv1.ContainerSpec{DockerSocket: warrenv1.DockerSocket_DOCKER_SOCKET_WRITE}}, author, "", ""}
 	}
-	plain := Program{"shop", &warrenv1.TaskSpec{}, "ada", ""}
-	privileged := Program{"shop", &warrenv1.TaskSpec{Container: &warrenv1.ContainerSpec{Privileged: true}}, "ada", ""}
+	plain := Program{"shop", &warrenv1.TaskSpec{}, "ada", "", ""}
+	privileged := Program{"shop", &warrenv1.TaskSpec{Container: &warrenv1.ContainerSpec{Privileged: true}}, "ada", "", ""}
 	ofStack := &warrenv1.Image{PushedBy: "ci", PushedAs: deployer, Stack: "shop"}
 	for name, c := range map[string]struct {
 		program Program

@@ -183,19 +183,3 @@ func groupProblems(s state.Snapshot, members []*warrenv1.Service) (problems []st
 	}
 	return problems
 }
-
-// SharedAccess is like HostAccess, but also returns the access that a program gets through the services
-// with which it shares namespaces. `service` is the name of the program's service, or empty.
-func SharedAccess(s state.Snapshot, service string, task *warrenv1.TaskSpec) []string {
-	access := HostAccess(s, task)
-	for _, other := range together.Reach(s, service, task) {
-		settings := HostAccess(s, other.GetSpec().GetTask())
-		if r := other.GetRollout(); len(settings) == 0 && rolloutpolicy.Underway(r) { // old tasks may still run
-			settings = HostAccess(s, s.Revision(other.GetMeta().GetId(), r.GetFrom()).GetTask())
-		}
-		for _, setting := range settings {
-			access = append(access, setting+" of service "+other.GetSpec().GetName())
-		}
-	}
-	return access
-}
