@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/pires/go-proxyproto"
+
+	"github.com/cuemby/warren/internal/ingress/proxy"
 )
 
 // proxyHeaderTimeout is how long a load balancer may take to send the header of the PROXY protocol.
@@ -33,11 +35,13 @@ type connection struct {
 	*net.TCPConn
 	all     *connections
 	pairing pairing
+	client  proxy.Connection
 }
 
 // Close implements net.Conn.
 func (c *connection) Close() error {
 	c.all.remove(c)
+	c.client.Close()
 	return c.TCPConn.Close()
 }
 

@@ -38,6 +38,9 @@ func withConnection(ctx context.Context, c net.Conn) context.Context {
 	if proxied, ok := c.(*proxyproto.Conn); ok {
 		c = proxied.Raw()
 	}
+	if own, ok := c.(*connection); ok {
+		ctx = own.client.Context(ctx)
+	}
 	return context.WithValue(ctx, connectionKey{}, c)
 }
 

@@ -135,7 +135,14 @@ func (s *server) accept(server *http.Server, l net.Listener) {
 var quicConfig = &quic.Config{KeepAlivePeriod: 15 * time.Second}
 
 func newHTTP3Server(h http.Handler) *http3.Server {
-	return &http3.Server{Handler: h, MaxHeaderBytes: maxHeader, IdleTimeout: http3IdleTimeout}
+	return &http3.Server{
+		Handler: h, MaxHeaderBytes: maxHeader, IdleTimeout: http3IdleTimeout,
+		ConnContext: func(ctx context.Context, c *quic.Conn) context.Context {
+			client := new(proxy.Connection)
+			context.AfterFunc(c.Context(), client.Close)
+			return client.Context(ctx)
+		},
+	}
 }
 
 // serveHTTP3 answers requests over HTTP/3 until ctx ends.

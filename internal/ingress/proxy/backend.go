@@ -118,8 +118,11 @@ func (x *exchange) call(ctx context.Context, b *backend, host, path string, head
 		return nil, err
 	}
 	address.Scheme = b.route.scheme()
-	own := &exchange{proxy: x.proxy, route: b.route, client: x.client, request: &Request{}}
-	defer func() { own.attempt.end() }()
+	own := &exchange{proxy: x.proxy, route: b.route, client: x.client, incoming: x.incoming, request: &Request{}}
+	defer func() {
+		own.attempt.end()
+		own.private.end()
+	}()
 	response, err := own.balance(newGet(ctx, address, host, header), "")
 	if err != nil {
 		return nil, cmp.Or(context.Cause(ctx), err)

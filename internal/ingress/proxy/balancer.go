@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -50,9 +51,13 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 
 // balance sends a prepared request to a task, and to another one if the first task has failed.
 func (x *exchange) balance(r *http.Request, sticky string) (*http.Response, error) {
+	preferred := sticky
+	if x.private = x.usePrivate(r, x.route.target); x.private != nil {
+		preferred = cmp.Or(x.private.token(), sticky)
+	}
 	var failure error
 	for broken := 0; ; {
-		e, err := x.acquireTask(r.Context(), sticky)
+		e, err := x.acquireTask(r.Context(), preferred)
 		if errors.Is(err, errNoTask) && failure != nil {
 			return nil, failure
 		}
@@ -189,10 +194,15 @@ func (a attempt) end() {
 // send sends the request to a task and returns the start of the response.
 func (x *exchange) send(r *http.Request, e *endpoint) (*http.Response, error) {
 	p := x.route.protocolFor(r)
-	if p != http2 && httpguts.HeaderValuesContainsToken(r.Header["Expect"], "100-continue") {
-		r.Close = true // otherwise the transport sends the body even if the task has refused it
+	var transport http.RoundTripper
+	if x.private != nil {
+		transport = x.private.through(e.task, p, func() *http.Transport { return e.task.newTransport(p, idleTime) })
+	} else {
+		if p != http2 && httpguts.HeaderValuesContainsToken(r.Header["Expect"], "100-continue") {
+			r.Close = true // otherwise the transport sends the body even if the task has refused it
+		}
+		transport = e.task.transport(p, r)
 	}
-	transport := e.task.transport(p, r)
 	r.URL.Host = e.address
 	if x.route.timeout == 0 {
 		return transport.RoundTrip(r)
@@ -244,20 +254,12 @@ func isGRPC(contentType string) bool {
 func (x *exchange) prepare(r *http.Request) {
 	r.URL.Scheme = x.route.scheme()
 	maps.Copy(r.Header, x.identity)
-	// Clients must not set these headers: programs trust them, because they expect that a proxy has
-	// set them. Programs with laminas-http (detectRequestUri), for example, serve the path in one of the
-	// last two, whose route may need a password.
-	for _, name := range []string{"Forwarded", "X-Forwarded-Port", "X-Forwarded-Server", "X-Forwarded-Prefix", "X-Original-Url", "X-Rewrite-Url"} {
-		delete(r.Header, name)
-	}
 	// The task receives a single address, also behind several proxies. So programs need not know them.
 	r.Header["X-Forwarded-For"] = []string{x.client.name}
 	r.Header["X-Real-Ip"] = []string{x.client.name}
 	r.Header["X-Forwarded-Proto"] = []string{x.client.scheme()}
 	r.Header["X-Request-Id"] = []string{x.request.ID}
-	if etags := r.Header["If-Match"]; etags != nil {
-		r.Header["If-Match"] = []string{taskETags.Replace(strings.Join(etags, ", "))}
-	}
+	restoreETags(r)
 	if x.route.stripPath {
 		stripPath(r.URL, x.route.path)
 		r.Header["X-Forwarded-Prefix"] = []string{x.route.escapedPath}

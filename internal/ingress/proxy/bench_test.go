@@ -39,7 +39,8 @@ func BenchmarkRequest(b *testing.B) {
 		ServiceId: "shop", Routes: []*warrenv1.Route{{Host: "shop.test", Scheme: warrenv1.RouteScheme_ROUTE_SCHEME_HTTP}},
 		Groups: []*warrenv1.WebTaskGroup{webGroup(1, webTask(b, "task", server.URL))},
 	}}})
-	front := httptest.NewServer(proxy)
+	front := newFront(proxy)
+	front.Start()
 	defer front.Close()
 
 	for _, c := range []struct {

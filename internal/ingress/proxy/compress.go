@@ -72,7 +72,27 @@ func (c *compression) negotiate(request http.Header) {
 	}
 }
 
-// taskETags restores the task's ETags in If-Match. "7--gzip" is from a program with Jetty, which has
+// restoreETags restores the task's ETags in the conditions of a request, including WebDAV's header If
+// (RFC 4918, section 10.4). If-Range stays as it is: the client has the start of a compressed body, which
+// a range of the task's body cannot continue.
+func restoreETags(r *http.Request) {
+	restore := func(name string) {
+		if values := r.Header[name]; values != nil {
+			restored := make([]string, len(values))
+			for i, value := range values {
+				restored[i] = taskETags.Replace(value)
+			}
+			r.Header[name] = restored
+		}
+	}
+	restore("If-Match")
+	restore("If")
+	if r.Method != http.MethodGet && r.Method != http.MethodHead { // for caches, see negotiate
+		restore("If-None-Match")
+	}
+}
+
+// taskETags removes the encoding from ETags. "7--gzip" is from a program with Jetty, which has
 // compressed the response itself and expects its own ETag.
 var taskETags = strings.NewReplacer(`--gzip"`, `--gzip"`, `--zstd"`, `--zstd"`, `-zstd"`, `"`, `-gzip"`, `"`)
 
@@ -115,6 +135,18 @@ func isCompressible(response http.Header) bool {
 	return slices.ContainsFunc(compressible, func(start string) bool { return strings.HasPrefix(contentType, start) })
 }
 
+// digests are the headers and trailers with a checksum that compression would make wrong (RFC 9530,
+// sections 2 and 3). The last two are their predecessors.
+var digests = []string{"Content-Digest", "Repr-Digest", "Digest", "Content-Md5"}
+
+// hasDigest reports whether a response has a checksum, or announces one as a trailer.
+func hasDigest(response http.Header) bool {
+	trailers := response["Trailer"]
+	return slices.ContainsFunc(digests, func(name string) bool {
+		return response[name] != nil || httpguts.HeaderValuesContainsToken(trailers, name)
+	})
+}
+
 // start decides whether a response is compressed, and changes its header accordingly. `size` is the length
 // of the body, or else of its first part.
 func (c *compression) start(status int, h http.Header, size int64) {
@@ -129,7 +161,7 @@ func (c *compression) start(status int, h http.Header, size int64) {
 		return
 	}
 	whole := status != http.StatusPartialContent && status != http.StatusNotModified
-	varies := (size > smallResponse || isIncremental(h)) && whole && isCompressible(h) &&
+	varies := (size > smallResponse || isIncremental(h)) && whole && isCompressible(h) && !hasDigest(h) &&
 		h.Get("Content-Encoding") == "" && !httpguts.HeaderValuesContainsToken(h["Cache-Control"], "no-transform")
 	// Caches need this header also in uncompressed responses, and in the status 304 (RFC 9110, section 15.4.5).
 	if (varies || status == http.StatusNotModified) && !httpguts.HeaderValuesContainsToken(h["Vary"], "Accept-Encoding") {

@@ -84,6 +84,11 @@ func TestCompressionRules(t *testing.T) {
 		{name: "compressed by the task", task: headers{"Content-Encoding": "br"}, encoding: "br"},
 		{name: "no-transform", task: headers{"Cache-Control": "private, no-transform"}},
 		{name: "no-transform of the route", route: headers{"Cache-Control": "no-transform"}},
+		{name: "Content-Digest", task: headers{"Content-Digest": "sha-256=:a:"}, want: headers{"Content-Digest": "sha-256=:a:"}},
+		{name: "Repr-Digest", task: headers{"Repr-Digest": "sha-256=:a:"}},
+		{name: "Digest", task: headers{"Digest": "sha-256=a"}},
+		{name: "Content-MD5", task: headers{"Content-MD5": "a"}},
+		{name: "digest as a trailer", chunked: true, task: headers{"Trailer": "Content-Digest"}},
 		{name: "weak ETag", task: headers{"Etag": `W/"7"`}, encoding: "gzip", vary: vary, want: headers{"Etag": `W/"7"`}},
 		{name: "Vary of the task", task: headers{"Vary": "Cookie, accept-encoding"}, encoding: "gzip", vary: "Cookie, accept-encoding"},
 		{name: "Vary of the route", route: headers{"Vary": "Origin"}, encoding: "gzip", vary: "Origin|" + vary},
@@ -140,6 +145,37 @@ func TestProxyRestoresETagInIfNoneMatch(t *testing.T) {
 		_, got := in.send(t, http.MethodGet, http.Header{"Accept-Encoding": {accept}, "If-None-Match": {`"7-gzip"`, `"8-zstd"`}}, nil)
 		if string(got) != want {
 			t.Errorf("%s: the task received %s, want %s", accept, got, want)
+		}
+	}
+}
+
+func TestProxyRestoresETagInConditions(t *testing.T) {
+	in := newIngress(t)
+	in.serve(t, "app", describeRequest, &warrenv1.Route{Host: "app.test"})
+	for _, c := range []struct{ method, name, sent, want string }{
+		{"PUT", "If", `</a-gzip> (<urn:x-gzip> ["7-gzip"]) (Not ["8-zstd"])`, `</a-gzip> (<urn:x-gzip> ["7"]) (Not ["8"])`},
+		{"PUT", "If-Match", `"7-zstd", "8--gzip"`, `"7", "8--gzip"`},
+		{"PUT", "If-None-Match", `"7-zstd"`, `"7"`},
+		{"GET", "If-Range", `"7-gzip"`, `"7-gzip"`},
+	} {
+		if got := in.fetch(t, c.method, "app.test/", nil, c.name, c.sent).task(t).Header.Get(c.name); got != c.want {
+			t.Errorf("%s: the task received %s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+func TestCompressionRemovesUnannouncedDigest(t *testing.T) {
+	in := newIngress(t)
+	in.serve(t, "app", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/plain")
+		_, _ = io.WriteString(w, strings.Repeat("x", 10_000))
+		w.Header().Set(http.TrailerPrefix+"Content-Digest", "sha-256=:a:")
+	}, &warrenv1.Route{Host: "app.test"})
+	for _, encoding := range []string{"gzip", "identity"} {
+		response, _ := in.sendRaw(t, "GET / HTTP/1.1\nHost: app.test\nAccept-Encoding: "+encoding+"\n\n")
+		compressed := readReply(t, response).header.Get("Content-Encoding") != ""
+		if digest := response.Trailer.Get("Content-Digest"); compressed != (encoding == "gzip") || compressed != (digest == "") {
+			t.Errorf("%s: got %v with the digest %q", encoding, response.Header, digest)
 		}
 	}
 }

@@ -23,7 +23,8 @@ type exchange struct {
 	preflight   bool        // see isPreflight
 	body        *requestBody
 	attempt     attempt
-	failed      []*task // tasks that did not answer this request
+	private     *privateUse // nil if the request uses shared connections
+	failed      []*task     // tasks that did not answer this request
 	compression compression
 	wroteHeader bool
 
@@ -127,6 +128,7 @@ const problemIncomplete = "the response ended early"
 // end releases the task and reports the request.
 func (x *exchange) end(r *http.Request) {
 	x.attempt.end()
+	x.private.end()
 	x.compression.release()
 	if x.body != nil {
 		x.body.release()

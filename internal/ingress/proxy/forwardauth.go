@@ -121,6 +121,9 @@ func (x *exchange) ask(auth *forwardAuth, r *http.Request) *answer {
 		return decision
 	}
 	copyEndToEnd(x.header(), decision.header)
+	if challenges := decision.header["Proxy-Authenticate"]; challenges != nil {
+		x.header()["Proxy-Authenticate"] = challenges // the status 407 needs it (RFC 9110, section 15.5.8)
+	}
 	x.uncached = true // the answer depends on the client
 	x.writeBody(decision.status, decision.body)
 	return nil
@@ -149,7 +152,7 @@ func (x *exchange) callAuth(ctx context.Context, auth *forwardAuth, r *http.Requ
 		}
 		a, err = x.call(ctx, auth.backend, host, path, header)
 	case auth.url != nil:
-		a, err = x.callURL(ctx, auth.url, path, header)
+		a, err = x.callURL(ctx, auth, path, header)
 	default:
 		err = errAuthUnknown
 	}
@@ -168,7 +171,8 @@ type authStatusError int
 func (e authStatusError) Error() string { return "it answered with the status " + strconv.Itoa(int(e)) }
 
 // callURL sends a GET request to an auth service outside the cluster.
-func (x *exchange) callURL(ctx context.Context, address *url.URL, path string, header http.Header) (*answer, error) {
+func (x *exchange) callURL(ctx context.Context, auth *forwardAuth, path string, header http.Header) (*answer, error) {
+	address := auth.url
 	if path != "" {
 		var err error
 		if address, err = address.Parse(path); err != nil {
@@ -181,7 +185,12 @@ func (x *exchange) callURL(ctx context.Context, address *url.URL, path string, h
 	if x.hosts.find(address.Host, address.Path) != nil {
 		return nil, errOwnAddress
 	}
-	response, err := x.proxy.outside.RoundTrip(newGet(ctx, address, address.Host, header))
+	r, transport := newGet(ctx, address, address.Host, header), http.RoundTripper(x.proxy.outside)
+	if private := x.usePrivate(r, auth); private != nil {
+		defer private.end()
+		transport = private.through(nil, https, x.proxy.outside.Clone)
+	}
+	response, err := transport.RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}

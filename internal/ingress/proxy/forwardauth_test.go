@@ -280,6 +280,19 @@ func TestForwardAuthByURL(t *testing.T) {
 	}
 }
 
+func TestAuthServiceAsksForProxyCredentials(t *testing.T) {
+	in := newIngress(t)
+	in.serve(t, "app", describeRequest, &warrenv1.Route{Host: "app.test", ForwardAuth: authAt("/verify")})
+	in.serve(t, "auth", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Proxy-Authenticate", `Basic realm="a"`)
+		w.WriteHeader(http.StatusProxyAuthRequired)
+	})
+	got := in.fetch(t, http.MethodGet, "app.test/", nil)
+	if got.status != http.StatusProxyAuthRequired || got.header.Get("Proxy-Authenticate") != `Basic realm="a"` {
+		t.Errorf("the client has received %+v", got)
+	}
+}
+
 func TestSignInPage(t *testing.T) {
 	in := newIngress(t)
 	in.serve(t, "auth", func(w http.ResponseWriter, r *http.Request) {

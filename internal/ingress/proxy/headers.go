@@ -17,6 +17,20 @@ func removeAmbiguousHeaders(h http.Header) {
 	maps.DeleteFunc(h, func(name string, _ []string) bool { return strings.ContainsAny(name, "_.") })
 }
 
+// removeProxyHeaders removes the headers of a request that programs trust, because they expect that a
+// proxy has set them. For example, oauth2-proxy takes the path from X-Forwarded-Uri, and laminas-http
+// (detectRequestUri) from X-Original-Url or X-Rewrite-Url, although its route may need a password.
+//
+// Load balancers pass such headers on from their clients. So a trusted proxy may only name the user.
+func removeProxyHeaders(h http.Header, trusted bool) {
+	for name := range h {
+		if strings.HasPrefix(name, "X-Forwarded-") && (!trusted || !usualIdentity.has(name)) ||
+			name == "Forwarded" || name == "X-Original-Url" || name == "X-Rewrite-Url" {
+			delete(h, name)
+		}
+	}
+}
+
 // removeUnsafeTrailers removes the trailers of a request that could replace the headers that the proxy
 // sets or checks. Some servers merge trailers into the headers.
 func removeUnsafeTrailers(h http.Header) {
@@ -41,9 +55,11 @@ func via(major, minor int) string {
 
 // isEventStream reports whether a response consists of server-sent events.
 func isEventStream(response http.Header) bool {
-	const events = "text/event-stream"
-	contentType := response.Get("Content-Type")
-	return len(contentType) >= len(events) && strings.EqualFold(contentType[:len(events)], events)
+	return hasPrefixFold(response.Get("Content-Type"), "text/event-stream")
+}
+
+func hasPrefixFold(s, prefix string) bool {
+	return len(s) >= len(prefix) && strings.EqualFold(s[:len(prefix)], prefix)
 }
 
 // isIncremental reports whether a response asks proxies not to buffer it, with "Incremental: ?1".

@@ -52,7 +52,7 @@ func (s headerSet) has(name string) bool {
 	name = hyphens.Replace(name)
 	return slices.ContainsFunc(s, func(pattern string) bool {
 		if prefix, is := strings.CutSuffix(pattern, "*"); is {
-			return len(name) >= len(prefix) && strings.EqualFold(name[:len(prefix)], prefix)
+			return hasPrefixFold(name, prefix)
 		}
 		return strings.EqualFold(name, pattern)
 	})

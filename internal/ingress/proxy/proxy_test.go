@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -29,8 +30,8 @@ func newIngress(t testing.TB) *ingress {
 	t.Helper()
 	in := &ingress{observed: make(chan *Request, 100_000)}
 	in.Proxy = New(Options{Observe: func(r *Request) { in.observed <- r }, Logger: slog.New(slog.DiscardHandler)})
-	in.plain = httptest.NewServer(in.Proxy)
-	in.secure = httptest.NewUnstartedServer(in.Proxy)
+	in.plain, in.secure = newFront(in.Proxy), newFront(in.Proxy)
+	in.plain.Start()
 	in.secure.EnableHTTP2 = true
 	in.secure.StartTLS()
 	in.client = in.secure.Client()
@@ -42,6 +43,23 @@ func newIngress(t testing.TB) *ingress {
 		in.secure.Close()
 	})
 	return in
+}
+
+// newFront returns a server that gives the proxy the connections of its clients, as warren-ingress does.
+func newFront(p *Proxy) *httptest.Server {
+	var clients sync.Map
+	front := httptest.NewUnstartedServer(p)
+	front.Config.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
+		client := new(Connection)
+		clients.Store(c, client)
+		return client.Context(ctx)
+	}
+	front.Config.ConnState = func(c net.Conn, state http.ConnState) {
+		if client, ok := clients.Load(c); ok && state == http.StateClosed {
+			client.(*Connection).Close()
+		}
+	}
+	return front
 }
 
 // get sends a request for a host over plain HTTP and returns the status and the body.

@@ -62,6 +62,7 @@ func (x *exchange) taskRequest(r *http.Request) *http.Request {
 	h := make(http.Header, len(r.Header)+8) // with room for the headers of proxies
 	next.Header = h
 	copyEndToEnd(h, r.Header)
+	removeProxyHeaders(h, x.client.proxied)
 	if httpguts.HeaderValuesContainsToken(r.Header["Te"], "trailers") {
 		h["Te"] = []string{"trailers"} // gRPC servers require it
 	}
@@ -165,7 +166,7 @@ func (x *exchange) sendResponse(response *http.Response) {
 	if len(response.Trailer) > 0 {
 		_ = x.flush() // Go's server sends trailers only after a response in chunks
 		for name, values := range response.Trailer {
-			if len(values) > 0 {
+			if len(values) > 0 && (!x.compression.active || !slices.Contains(digests, name)) {
 				h[http.TrailerPrefix+name] = values // the task need not have announced it
 			}
 		}

@@ -14,6 +14,7 @@ type sender struct {
 	address netip.Addr // invalid if the client has no IP address
 	name    string     // the address as text
 	https   bool       // the client uses HTTPS, also if it ends at a trusted proxy
+	proxied bool       // a trusted proxy has sent the request
 }
 
 // FromProxy reports whether a trusted proxy has sent a request.
@@ -45,7 +46,7 @@ func (p *Proxy) senderOf(r *http.Request) sender {
 		return s
 	}
 	s.address = address.Unmap().WithZone("")
-	if p.trusts(s.address) {
+	if s.proxied = p.trusts(s.address); s.proxied {
 		s.address = p.clientBehind(s.address, r.Header["X-Forwarded-For"])
 		scheme, _, _ := strings.Cut(r.Header.Get("X-Forwarded-Proto"), ",") // the first one is the client's
 		switch strings.ToLower(strings.TrimSpace(scheme)) {

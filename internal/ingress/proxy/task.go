@@ -8,6 +8,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -59,8 +60,10 @@ type task struct {
 	transports [protocols][2]atomic.Pointer[http.Transport]
 	// direct has the connections for most requests: HTTP/1.1 without a body.
 	direct directTransport
-	conns  connections
-	counts *counts.Task
+	// private has the transports of single clients as its keys: see Connection.
+	private sync.Map
+	conns   connections
+	counts  *counts.Task
 	// contacts is the number of responses and of connections that the task has accepted.
 	contacts atomic.Uint64
 }
@@ -103,6 +106,9 @@ func (t *task) withdraw() {
 
 func (t *task) closeIdle() {
 	t.direct.CloseIdleConnections()
+	for transport := range t.private.Range {
+		transport.(*http.Transport).CloseIdleConnections()
+	}
 	for i := range t.transports {
 		for j := range t.transports[i] {
 			if transport := t.transports[i][j].Load(); transport != nil {
