@@ -8,6 +8,7 @@
 // machines can be upgraded and downgraded one after the other.
 //
 // The format gets a new number when a release writes data that the previous release cannot read or
-// would apply differently, such as a new table, a new operation or a new validation rule. New
-// fields in existing messages need no new format, because older versions keep them.
+// would apply differently, such as a new table, a new operation or a new validation rule. A new
+// field needs a new format only if it does harm when an older manager ignores it. The .proto files say
+// since which format each field exists, and Newer finds the fields that a cluster cannot have yet.
 package dataformat
