@@ -64,6 +64,9 @@ type Options struct {
 	// requests a dry run, calls Plan with the events that the call would cause and with its warnings, and
 	// returns ErrPlanned.
 	Plan func(events []*warrenv1.Event, warnings []string)
+	// Warn, if set, is called once for each setting that the client leaves out of its requests, because
+	// the cluster is not upgraded completely.
+	Warn func(text string)
 	// Trace is the traceparent of the trace to which the calls belong; empty if there is none.
 	Trace string
 }
@@ -100,6 +103,8 @@ type Client struct {
 	// Transport sends HTTP requests to the managers at the address Base, which has no path.
 	Transport http.RoundTripper
 	Base      *url.URL
+
+	formats *formatCheck
 }
 
 // ErrNoCredentials means that the user named managers on other machines but has no certificate for
@@ -115,7 +120,8 @@ func New(o Options) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	interceptors := []connect.ClientInterceptor{limitCalls}
+	formats := &formatCheck{warn: o.Warn}
+	interceptors := []connect.ClientInterceptor{limitCalls, formats.intercept}
 	if o.Trace != "" {
 		interceptors = append(interceptors, traced(o.Trace))
 	}
@@ -130,8 +136,9 @@ func New(o Options) (*Client, error) {
 	if len(o.Addrs) > 0 { // compression gains nothing for data that does not leave the machine
 		api = connect.NewClient(rpc.NewTransport(h, base.String()), interceptors...)
 	}
+	formats.cluster, formats.manager = warrenv1connect.NewClusterServiceClient(api), warrenv1connect.NewManagerServiceClient(api)
 	return &Client{
-		Cluster:   warrenv1connect.NewClusterServiceClient(api),
+		Cluster:   formats.cluster,
 		Services:  warrenv1connect.NewServiceServiceClient(api),
 		Stacks:    warrenv1connect.NewStackServiceClient(api),
 		Tasks:     warrenv1connect.NewTaskServiceClient(api),
@@ -153,9 +160,9 @@ func New(o Options) (*Client, error) {
 		Members:  warrenv1connect.NewMembershipServiceClient(api),
 		Trust:    warrenv1connect.NewTrustServiceClient(api),
 		Users:    warrenv1connect.NewUserServiceClient(api),
-		Managers: warrenv1connect.NewManagerServiceClient(api),
+		Managers: formats.manager,
 
-		Raw: raw, Transport: transport, Base: base,
+		Raw: raw, Transport: transport, Base: base, formats: formats,
 	}, nil
 }
 

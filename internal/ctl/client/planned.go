@@ -21,7 +21,7 @@ var ErrPlanned = errors.New("this was a dry run")
 func planned(show func([]*warrenv1.Event, []string)) connect.ClientInterceptor {
 	return func(next connect.ClientFunc) connect.ClientFunc {
 		return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
-			if method, ok := spec.Schema.(protoreflect.MethodDescriptor); !ok || !changes(method) {
+			if method, ok := spec.Schema.(protoreflect.MethodDescriptor); !ok || !accessOf(method).GetWrite() {
 				return next(ctx, spec)
 			}
 			dryRun := warrenv1.File_warren_v1_explain_proto.Services().ByName("ExplainService").Methods().ByName("DryRun")
@@ -32,12 +32,6 @@ func planned(show func([]*warrenv1.Event, []string)) connect.ClientInterceptor {
 			return &plannedCall{stream, spec.Procedure, show}, nil
 		}
 	}
-}
-
-// changes reports whether an RPC changes something.
-func changes(method protoreflect.MethodDescriptor) bool {
-	declared, _ := proto.GetExtension(method.Options(), warrenv1.E_Access).(*warrenv1.Access)
-	return declared.GetWrite()
 }
 
 // plannedCall is the dry run of a call.

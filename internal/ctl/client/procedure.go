@@ -33,9 +33,8 @@ func procedures() map[string]procedure {
 			service := file.Services().Get(s)
 			for m := range service.Methods().Len() {
 				method := service.Methods().Get(m)
-				declared, _ := proto.GetExtension(method.Options(), warrenv1.E_Access).(*warrenv1.Access)
 				all[fmt.Sprintf("/%s/%s", service.FullName(), method.Name())] = procedure{
-					repeatable: !declared.GetWrite(), stream: method.IsStreamingServer(), unary: !method.IsStreamingServer(),
+					repeatable: !accessOf(method).GetWrite(), stream: method.IsStreamingServer(), unary: !method.IsStreamingServer(),
 					download: method.IsStreamingServer() && hasBytes(method.Output()),
 				}
 			}
@@ -43,6 +42,12 @@ func procedures() map[string]procedure {
 		return true
 	})
 	return all
+}
+
+// accessOf returns who may call an RPC, and how.
+func accessOf(method protoreflect.MethodDescriptor) *warrenv1.Access {
+	declared, _ := proto.GetExtension(method.Options(), warrenv1.E_Access).(*warrenv1.Access)
+	return declared
 }
 
 // hasBytes reports whether a message contains data that Warren does not interpret, such as a part of a

@@ -90,6 +90,7 @@ func (s *Session) connect(given map[string]bool) (err error) {
 	if err == nil {
 		options.OnStale = func(since time.Time) { s.Err.Printf("%s", stale(s.Streams, since)) }
 		options.Trace, options.Plan = s.trace(), s.plan
+		options.Warn = func(text string) { s.Warn(text) }
 		s.Client, err = client.New(options)
 	}
 	if err == nil && s.keeper != nil {

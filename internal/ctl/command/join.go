@@ -22,7 +22,6 @@ import (
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/trust/pki"
 	"github.com/cuemby/warren/internal/trust/tokens"
-	"github.com/cuemby/warren/internal/version"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -189,16 +188,6 @@ func (c *ClusterJoin) attend(ctx context.Context, s *Session, agent warrenv1conn
 }
 
 func (c *ClusterJoin) manager(ctx context.Context, s *Session, token tokens.Join) error {
-	if c.Witness || c.Replace != "" {
-		now, err := s.Managers.GetManager(ctx, &warrenv1.GetManagerRequest{})
-		if err != nil {
-			return err
-		}
-		if now.GetFormat() == 0 && now.GetState() != warrenv1.ManagerState_MANAGER_STATE_LOCKED { // it would ignore the flags
-			return fmt.Errorf("the warren-manager on this machine has version %s, which knows neither --witness nor --replace: upgrade it",
-				version.Display(now.GetVersion()))
-		}
-	}
 	s.Err.Printf("This machine's manager is joining through %s and copies the cluster's state …", strings.Join(c.Managers, ", "))
 	joined, err := s.Managers.JoinManager(ctx, &warrenv1.JoinManagerRequest{
 		Token: token.String(), Managers: c.Managers, AdvertiseAddr: c.AdvertiseAddr, ListenAddr: c.ListenAddr,

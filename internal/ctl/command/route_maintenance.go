@@ -2,7 +2,6 @@ package command
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -90,9 +89,7 @@ func (c *maintained) set(ctx context.Context, s *Session, m *warrenv1.Maintenanc
 	}
 	return forEach(refs, func(ref string) error {
 		res, err := s.Routes.SetMaintenance(ctx, &warrenv1.SetMaintenanceRequest{Ref: ref, Maintenance: m})
-		if connect.CodeOf(err) == connect.CodeUnimplemented {
-			return errors.New("the managers have no maintenance pages yet: upgrade all machines first (`warrenctl version`)")
-		} else if err != nil {
+		if err != nil {
 			return err
 		}
 		switch name := res.GetServiceName(); {
@@ -151,20 +148,4 @@ func (s *Session) readPage(flag, file string) (string, error) {
 		return "", failure.Usagef("%s %s: the file must contain a page in HTML, saved as UTF-8", flag, file)
 	}
 	return page, nil
-}
-
-// checkRouteSettings refuses forward auth, redirects and error pages as long as any manager may have an
-// earlier version. Such a leader would let the route pass all requests to the tasks.
-func (s *Session) checkRouteSettings(ctx context.Context, spec *warrenv1.ServiceSpec) error {
-	const needed = 4 // the first data format of managers that know these settings
-	setting := specs.NewRouteSetting(spec)
-	if setting == "" {
-		return nil
-	}
-	res, err := s.Cluster.GetVersion(ctx, &warrenv1.GetVersionRequest{}) // the users of a stack cannot call GetCluster
-	if err != nil || res.GetFormat() >= needed {
-		return err
-	}
-	return fmt.Errorf("service %s cannot use %s yet, because the cluster is not upgraded completely, and an older manager would "+
-		"ignore the setting: upgrade all machines first (`warrenctl version`)", spec.GetName(), setting)
 }

@@ -244,9 +244,6 @@ func (s *Session) changeSchedule(ctx context.Context, name string, change func(*
 		if written = was; proto.Equal(spec, was.GetSpec()) {
 			return nil
 		}
-		if err := s.checkDockerSocket(ctx, spec.GetJob()); err != nil {
-			return err
-		}
 		res, err := s.Schedules.UpdateSchedule(ctx, &warrenv1.UpdateScheduleRequest{
 			Spec: spec, Version: was.GetMeta().GetVersion(), ChosenImages: s.chosenImages,
 		})

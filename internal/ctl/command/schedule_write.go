@@ -61,9 +61,6 @@ func (c *ScheduleCreate) Run(ctx context.Context, s *Session, parsed *kong.Conte
 	if job.GetName() != "" {
 		return failure.Usagef("--name %s: the jobs are named after the schedule: %s-1, %[2]s-2 and so on", job.GetName(), c.Schedule)
 	}
-	if err := s.checkDockerSocket(ctx, job); err != nil {
-		return err
-	}
 	spec.Action, spec.Labels = &warrenv1.ScheduleSpec_Job{Job: job}, job.GetLabels()
 	res, err := s.Schedules.CreateSchedule(ctx, &warrenv1.CreateScheduleRequest{Spec: spec, DryRun: c.DryRun, ChosenImages: s.chosenImages})
 	if err != nil {

@@ -120,9 +120,6 @@ func (c *ServiceUpdate) changed(ctx context.Context, s *Session, was *warrenv1.S
 	if err := c.Apply(spec); err != nil {
 		return nil, failure.AsUsage(err)
 	}
-	if err := s.checkNewFields(ctx, spec); err != nil {
-		return nil, err
-	}
 	c.stack = was.GetSpec().GetLabels()[specs.StackLabel]
 	setImage(spec, c.updated(ctx, s, c.Image(), was.GetSpec().GetTask().GetContainer().GetImage(), c.Quiet))
 	s.pinImage(spec, c.Image())

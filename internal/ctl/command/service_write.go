@@ -2,8 +2,6 @@ package command
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -13,7 +11,6 @@ import (
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/input/specflags"
 	"github.com/cuemby/warren/internal/ctl/output/progress"
-	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -94,9 +91,6 @@ const namesTried = 100
 // createService creates a service. If its spec has no name, the service is named after its image. If
 // this name is taken, a number is appended.
 func (s *Session) createService(ctx context.Context, spec *warrenv1.ServiceSpec) (*warrenv1.CreateServiceResponse, error) {
-	if err := s.checkNewFields(ctx, spec); err != nil {
-		return nil, err
-	}
 	named := spec.GetName() != ""
 	for n := 1; ; n++ {
 		if !named {
@@ -111,55 +105,6 @@ func (s *Session) createService(ctx context.Context, spec *warrenv1.ServiceSpec)
 		}
 		return res, nil
 	}
-}
-
-// secondFormat is the first data format of managers that know PortSpec.address and
-// ServiceSpec.routes.
-const secondFormat = 2
-
-// checkNewFields refuses ports that are published on only one address, and routes, as long as any
-// manager may have the first released version. A leader with this version would ignore these fields:
-// it would open the port on all addresses of all nodes, and create the service without its routes.
-func (s *Session) checkNewFields(ctx context.Context, spec *warrenv1.ServiceSpec) error {
-	if err := errors.Join(s.checkDockerSocket(ctx, spec), s.checkRouteSettings(ctx, spec)); err != nil {
-		return err
-	}
-	ports := slices.Concat(spec.GetEndpoint().GetPorts(), spec.GetTask().GetHostPorts())
-	i := slices.IndexFunc(ports, func(p *warrenv1.PortSpec) bool { return specs.PortAddress(p.GetAddress()).IsValid() })
-	if i < 0 && len(spec.GetRoutes()) == 0 {
-		return nil
-	}
-	res, err := s.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
-	switch {
-	case connect.CodeOf(err) == connect.CodePermissionDenied:
-		return nil // managers with an earlier version refuse all calls of a stack's user
-	case err != nil:
-		return err
-	case res.GetCluster().GetFormat() >= secondFormat:
-		return nil
-	case i >= 0:
-		return fmt.Errorf("a port cannot be published only on %s yet, because the cluster is not upgraded completely, and an older manager would open it on all addresses: upgrade all machines first (`warrenctl version`)", ports[i].GetAddress())
-	}
-	return fmt.Errorf("%s cannot have a route yet, because the cluster is not upgraded completely, and an older manager would ignore it: upgrade all machines first (`warrenctl version`)", specs.RouteAddress(spec.GetRoutes()[0]))
-}
-
-// thirdFormat is the first data format of managers that know ContainerSpec.docker_socket.
-const thirdFormat = 3
-
-// checkDockerSocket refuses --docker-socket as long as any manager may have an earlier version. A leader
-// with such a version would ignore the flag, and run the tasks on nodes that mount their own Docker instead.
-func (s *Session) checkDockerSocket(ctx context.Context, spec *warrenv1.ServiceSpec) error {
-	if spec.GetTask().GetContainer().GetDockerSocket() == warrenv1.DockerSocket_DOCKER_SOCKET_UNSPECIFIED {
-		return nil
-	}
-	res, err := s.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
-	if connect.CodeOf(err) == connect.CodePermissionDenied {
-		return nil // managers with an earlier version refuse all calls of a stack's user
-	}
-	if err != nil || res.GetCluster().GetFormat() >= thirdFormat {
-		return err
-	}
-	return errors.New("--docker-socket (in files: docker-socket) cannot be used yet, because the cluster is not upgraded completely, and an older manager would ignore it: upgrade all machines first (`warrenctl version`)")
 }
 
 // isFlag reports whether a word is a flag of the command.

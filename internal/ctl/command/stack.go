@@ -44,12 +44,14 @@ type stackFiles struct {
 	Profile     []string `help:"Also use the services with this profile." placeholder:"NAME"`
 	Ignore      []string `help:"Ignore this key of the files, which Warren would refuse, such as userns_mode." placeholder:"KEY"`
 
-	building bool // whether the command builds images
+	building bool                       // whether the command builds images
+	supports func(*warrenv1.Route) bool // see compose.Options
 }
 
 func (f *stackFiles) options(s *Session, name string) compose.Options {
 	return compose.Options{
 		Name: name, Files: f.ComposeFile, Stdin: s.In, Env: os.Environ(), EnvFiles: f.EnvFile, Profiles: f.Profile, Ignore: f.Ignore, Build: f.building,
+		Supports: f.supports,
 	}
 }
 

@@ -64,6 +64,7 @@ func (c *StackDeploy) Run(ctx context.Context, s *Session) error {
 		return failure.Usagef("--builder has an effect only with --build")
 	}
 	c.building = c.Build
+	c.supports = func(r *warrenv1.Route) bool { return s.Supports(ctx, r) }
 	stack, err := c.load(ctx, s, c.Stack, c.Quiet)
 	if stack != nil {
 		// Do not use the directory's name: a checkout in another directory would create a second
@@ -173,12 +174,6 @@ func (c *StackDeploy) send(ctx context.Context, s *Session, stack *compose.Stack
 	images := stackImages(templates)
 	for _, t := range templates {
 		s.chooseImages(specs.Images(t.spec.GetTask())...)
-		if err := errors.Join(s.checkDockerSocket(ctx, t.spec), s.checkRouteSettings(ctx, t.spec)); err != nil {
-			return nil, nil, err
-		}
-	}
-	if err := s.checkMirrors(ctx, stack.Spec.GetVolumes()...); err != nil {
-		return nil, nil, err
 	}
 	s.warnOfUnknownMirrors(ctx, stack.Spec.GetVolumes()...)
 	err = retry(func() (err error) {

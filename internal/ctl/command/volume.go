@@ -82,9 +82,6 @@ func (c *VolumeCreate) Run(ctx context.Context, s *Session) error {
 	if c.Driver != "local" {
 		spec.Driver = c.Driver
 	}
-	if err := s.checkMirrors(ctx, spec); err != nil {
-		return err
-	}
 	s.warnOfUnknownMirrors(ctx, spec)
 	res, err := s.Volumes.CreateVolume(ctx, &warrenv1.CreateVolumeRequest{Spec: spec, Nodes: c.Node})
 	if err != nil {

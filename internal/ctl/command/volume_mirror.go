@@ -53,22 +53,6 @@ func (w mirrorWait) settle(ctx context.Context, s *Session, name string) (result
 	return fmt.Sprintf("%s is mirrored on %s and %s.", start, view.MirrorHost(members[0]), view.MirrorHost(members[1])), nil
 }
 
-// checkMirrors refuses mirrored volumes as long as any manager may have an earlier version. Such a leader
-// would create a plain volume.
-func (s *Session) checkMirrors(ctx context.Context, volumes ...*warrenv1.VolumeSpec) error {
-	const needed = 4 // the first data format with mirrored volumes
-	at := slices.IndexFunc(volumes, (*warrenv1.VolumeSpec).GetMirrored)
-	if at < 0 {
-		return nil
-	}
-	res, err := s.Cluster.GetVersion(ctx, &warrenv1.GetVersionRequest{})
-	if err != nil || res.GetFormat() >= needed {
-		return err
-	}
-	return fmt.Errorf("volume %s cannot be mirrored yet, because the cluster is not upgraded completely: "+
-		"upgrade all machines first (`warrenctl version`)", volumes[at].GetName())
-}
-
 // warnOfUnknownMirrors names the mirrored volumes among the given ones that nodes have, but the cluster does
 // not know. After a restore of the managers, a new volume with the same name would be empty.
 func (s *Session) warnOfUnknownMirrors(ctx context.Context, volumes ...*warrenv1.VolumeSpec) {
@@ -105,9 +89,6 @@ func (VolumeMirror) Help() string {
 
 // Run runs the command.
 func (c *VolumeMirror) Run(ctx context.Context, s *Session) error {
-	if err := s.checkMirrors(ctx, &warrenv1.VolumeSpec{Name: c.Volume, Mirrored: true}); err != nil {
-		return err
-	}
 	before, err := volumes.get(ctx, s, c.Volume)
 	if err != nil {
 		return err

@@ -7,7 +7,9 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/input/compose"
 	"github.com/cuemby/warren/internal/ctl/input/specflags"
+	"github.com/cuemby/warren/internal/daemon/dataformat"
 	"github.com/cuemby/warren/internal/model/specs"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // routesOf returns the routes of all services as "SERVICE ROUTE".
@@ -453,5 +455,36 @@ configs: {page: {content: "<p>Sorry"}}
 	shared := s.Spec.GetServices()[1].GetSharedAuths()
 	if len(shared) != 1 || shared[0].GetName() != "authelia" || specs.BackendText(shared[0].GetAuth().GetBackend()) != "shop_auth:9091/verify?a=b" {
 		t.Errorf("the shared middlewares are %v", shared)
+	}
+}
+
+// Version 0.3.0 deployed these labels: a redirect had no effect, and forward auth prevented the route, and
+// the other routes that would receive its requests.
+func TestTraefikLabelsLeftOutBeforeUpgrade(t *testing.T) {
+	o := write(t, map[string]string{"compose.yaml": strings.ReplaceAll(`
+services:
+  web:
+    image: a
+    labels:
+      traefik.http.middlewares.sso.forwardauth.address: https://sso.example/verify
+      traefik.http.middlewares.move.redirectregex.regex: ^https://old.test/(.*)
+      traefik.http.middlewares.move.redirectregex.replacement: https://new.test/$$1
+      traefik.http.routers.admin.rule: Host('shop.test') && PathPrefix('/admin')
+      traefik.http.routers.admin.middlewares: sso
+      traefik.http.routers.shop.rule: Host('shop.test')
+      traefik.http.routers.old.rule: Host('old.test')
+      traefik.http.routers.old.tls: "true"
+      traefik.http.routers.old.middlewares: move
+`, "'", "`")})
+	if all := strings.Join(routesOf(load(t, o)), " "); !strings.Contains(all, "forward-auth") || !strings.Contains(all, "redirect") {
+		t.Fatalf("after the upgrade, the routes are %s", all)
+	}
+	o.Supports = func(r *warrenv1.Route) bool { return len(dataformat.Newer(r, 3)) == 0 }
+	s := load(t, o)
+	if got := routesOf(s); !slices.Equal(got, []string{"web old.test"}) {
+		t.Errorf("the routes are %q", got)
+	}
+	if notes := notesOf(s); strings.Count(notes, "the cluster is not upgraded completely") != 2 {
+		t.Errorf("the notes are:\n%s", notes)
 	}
 }

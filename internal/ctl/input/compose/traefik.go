@@ -421,7 +421,7 @@ func (s *serviceConverter) router(all middlewares, name string, guards *[]guard,
 		}
 		err = route.use(all, names, 0)
 		if err == nil {
-			err = route.rewritten
+			err = cmp.Or(route.rewritten, s.leaveOutUnsupported(route))
 		}
 		if err != nil {
 			leaveOut(specs.RouteAddress(to), "%s", err)

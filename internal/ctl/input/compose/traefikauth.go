@@ -134,6 +134,22 @@ func (r *traefikRoute) finishAuth() {
 	}
 }
 
+// leaveOutUnsupported removes what the cluster cannot have yet from a route, so that these labels have the
+// same result as with the version that the cluster still runs. It returns an error if the route needs
+// forward auth, because it must not exist without.
+func (s *serviceConverter) leaveOutUnsupported(r *traefikRoute) error {
+	const why = "the cluster is not upgraded completely"
+	switch supports := s.options.Supports; {
+	case supports == nil:
+	case !supports(&warrenv1.Route{ForwardAuth: r.GetForwardAuth()}):
+		return errors.New("it needs forward auth, and " + why)
+	case !supports(&warrenv1.Route{Redirect: r.GetRedirect(), ErrorPages: r.GetErrorPages()}):
+		s.note(r.at, "traefik", "service %s: %s has no redirect and no error pages, because %s", s.key, specs.RouteAddress(r.Route), why)
+		r.Redirect, r.ErrorPages, r.redirectFirst = nil, nil, false
+	}
+	return nil
+}
+
 // isOutpostOfAllHosts reports whether a Traefik rule matches the path of Authentik's outpost on all
 // hosts, or on a wildcard host. Such a rule is not needed: routes that use Authentik already
 // forward this path to the outpost.
