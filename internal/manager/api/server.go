@@ -244,13 +244,9 @@ func serveDocker(o Options, auditLog *audit.Log) func(http.Handler) http.Handler
 
 // dockerWritable refuses changes through Docker's API as long as a manager of commit 80cac161 may lead. It
 // ignores DeleteStackRequest.only_empty, and would delete the schedules of a stack together with its last
-// service. It also ignores DeployStackRequest.part. A locked manager, or one without a cluster, refuses the
-// calls itself.
+// service. It also ignores DeployStackRequest.part.
 func dockerWritable(s state.Snapshot) error {
-	if s.Cluster() == nil {
-		return nil
-	}
-	return admission.CheckFormat(s, state.Format3, "Docker's API with write access")
+	return admission.CheckFormatFor(s, &warrenv1.DeleteStackRequest{OnlyEmpty: true})
 }
 
 // refuseTasks refuses the requests that agents pass on for their tasks. Otherwise the tasks would have the

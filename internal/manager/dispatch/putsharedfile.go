@@ -22,8 +22,6 @@ import (
 
 const (
 	sharedFileKind = warrenv1.SecretKind_SECRET_KIND_SHARED_FILE
-	// sharedFilesFormat is the first data format of the state that has secrets.
-	sharedFilesFormat = 2
 	// maxPutAttempts limits how many times a write is repeated because the file has changed in the
 	// meantime. Such conflicts are rare: only one node writes files, and it never writes a file
 	// twice at the same time.
@@ -68,7 +66,7 @@ func (d *Dispatcher) PutSharedFile(ctx context.Context, req *warrenv1.PutSharedF
 		if err := d.checkHasFiles(node); err != nil {
 			return nil, err
 		}
-		if state.FormatOf(s.Cluster()) < sharedFilesFormat {
+		if !s.Knows(&warrenv1.Secret{}) {
 			return nil, connect.NewError(connect.CodeUnavailable, "a manager runs a version that does not know secrets: upgrade all managers first")
 		}
 		if err := d.keepAuthority(s, req); err != nil {

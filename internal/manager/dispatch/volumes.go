@@ -88,15 +88,12 @@ func (l *leadership) receiveVolumes(s *session, report *warrenv1.VolumeReport) {
 	l.queueVolumes(s)
 }
 
-// volumesFormat is the first data format of the state that has volumes.
-const volumesFormat = 2
-
 // queueVolumes queues the latest report of a session, and starts to write it. The report waits
 // while the state has an older format: managers of the first release refuse log entries with
 // volumes, so their state would differ from that of the other managers. The caller must hold the
 // leadership's lock.
 func (l *leadership) queueVolumes(s *session) {
-	if l.closed || l.sessions[s.node] != s || s.volumes == nil || state.FormatOf(l.store.Snapshot().Cluster()) < volumesFormat {
+	if l.closed || l.sessions[s.node] != s || s.volumes == nil || !l.store.Snapshot().Knows(&warrenv1.VolumeCopy{}) {
 		return
 	}
 	l.volumes.pending[s.node] = s.volumes

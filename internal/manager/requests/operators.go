@@ -23,12 +23,12 @@ import (
 )
 
 // CheckRights returns an error if the caller may not make the changes of a transaction, if a stack
-// would exceed its quota, or if a program would get the image of a user with fewer rights. Writer
-// checks each request, so that this applies to all ways to make a change. `s` is the state before
-// the transaction.
+// would exceed its quota, if a program would get the image of a user with fewer rights, or if the
+// state's format cannot have the changes. Writer checks each request, so that this applies to all ways
+// to make a change. `s` is the state before the transaction.
 func CheckRights(ctx context.Context, s state.Snapshot, t *state.Transaction) error {
 	if !isLimited(caller.From(ctx).Role) && len(s.Cluster().GetSpec().GetStackQuotas()) == 0 && !s.HasImages() &&
-		!admission.MayAffectSharing(s, t) {
+		!admission.MayAffectSharing(s, t) && !s.HasOldFormat() {
 		return nil
 	}
 	after, changes, err := s.DryRun(t)
@@ -44,6 +44,9 @@ func isLimited(r warrenv1.Role) bool { return r == warrenv1.Role_ROLE_OPERATOR |
 // checkChanges is CheckRights for the changes of a transaction. `before` and `after` are the states
 // around them.
 func checkChanges(ctx context.Context, before, after state.Snapshot, changes []state.Change) error {
+	if err := admission.CheckFormat(before, changes); err != nil {
+		return err
+	}
 	if err := checkQuotas(before, after, changes); err != nil {
 		return err
 	}

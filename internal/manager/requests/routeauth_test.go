@@ -56,7 +56,7 @@ func TestURLOfMissingAuthServiceLeadsToNoWebsite(t *testing.T) {
 		"later in the deploy":     {all{routed("shop_gate"), routed("www_site", site)}, app("shop_gate"), "shop_gate"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			objects := []state.Object{statetest.Cluster(func(c *warrenv1.Cluster) { c.Format = state.Format4 })}
+			objects := []state.Object{statetest.Cluster()}
 			for _, spec := range c.existing {
 				objects = append(objects, &warrenv1.Service{Meta: &warrenv1.Meta{Id: spec.GetName()}, Spec: proto.CloneOf(spec)})
 			}

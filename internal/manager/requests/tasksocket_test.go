@@ -276,9 +276,10 @@ func TestOperatorsCannotChangeLabelsOfProgramsWithHostAccess(t *testing.T) {
 }
 
 // An older leader does not know read-all, and an older agent would mount the node's Docker instead.
-func TestReadAllNeedsManagersOfOneVersion(t *testing.T) {
+func TestReadAllNeedsUpgradedManagers(t *testing.T) {
 	s := Serve(t, &statev1.Member{Meta: &warrenv1.Meta{Id: "m1"}, Hostname: "m1", Version: "2"},
 		&statev1.Member{Meta: &warrenv1.Meta{Id: "m2"}, Hostname: "m2", Version: "1"})
+	EditCluster(s, func(c *warrenv1.Cluster) { c.Format = 3 })
 	_, err := s.Create("tool", func(s *warrenv1.ServiceSpec) {
 		s.Task.Container.DockerSocket = warrenv1.DockerSocket_DOCKER_SOCKET_READ_ALL
 	})

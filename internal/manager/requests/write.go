@@ -6,17 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
-
-// CheckFormat returns an error as long as one of the managers has a version that does not support
-// stacks, secrets, configs and volumes.
-func CheckFormat(s state.Snapshot) error {
-	return admission.CheckSupported(s, "stacks, secrets, configs and volumes")
-}
 
 // maxAttempts limits how many times a write is retried because the state has changed. Each conflict
 // means that another write has succeeded. Therefore only writes to an object that is written

@@ -8,7 +8,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/cuemby/warren/internal/manager/rules/admission"
+	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
+	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -75,4 +78,37 @@ func TestNewDataFormatsAfterUpgrade(t *testing.T) {
 			})
 		})
 	}
+}
+
+// While a manager of 0.3.0 can become the leader, the control loops write nothing that it would understand
+// differently: no held task, and no migration that counts as done without a task that shows this.
+func TestLoopsWriteOnlyWhatOldFormatHas(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, w *world) {
+		transaction := state.New(time.Now())
+		transaction.Create(&statev1.Member{Meta: &warrenv1.Meta{Id: "old"}, Version: "v1", Format: 3})
+		state.Update(transaction, w.store.Snapshot().Cluster(), func(c *warrenv1.Cluster) { c.Format = 3 })
+		if !w.propose(transaction) {
+			t.Fatal("the cluster cannot be changed")
+		}
+		w.betweenCommits(func() {
+			w.watch = func(s state.Snapshot) {
+				for o := range s.Objects() {
+					if err := admission.CheckFormatFor(s, o); err != nil {
+						w.breaks(&breach{rule: "the test's own", err: err})
+					}
+				}
+			}
+		})
+		w.shop(false)
+		for _, tag := range []string{":1", ":0"} {
+			w.deploy(map[string]string{"db": goodImage + tag, "migrate": onceImage + tag, "web": goodImage + tag})
+			w.expect("the deploy of "+tag, w.converged("db", "migrate", "web"))
+			s := w.store.Snapshot()
+			seen := proto.CloneOf(s.Service("migrate"))
+			seen.SucceededRevisions = nil
+			if first := slot.At(s, "migrate", slot.Key{Number: 1}); !first.Done(seen, seen.GetRevision()) {
+				t.Errorf("an older leader would run the migration %s now:\n%s", tag, account(s, seen))
+			}
+		}
+	})
 }

@@ -15,20 +15,6 @@ import (
 // exhaust the memory.
 const maxObjectBytes = 16 << 20
 
-// Format3 is the third format of the state. It adds pushed images, and settings that managers with an
-// older format would ignore, such as quotas of stacks and IPv6 on the overlay.
-const Format3 = 3
-
-// Format4 is the fourth format of the state. It adds the folders of stacks, floating addresses,
-// mirrored volumes, and settings that managers with an older format would ignore, such as internal
-// networks.
-const Format4 = 4
-
-// FormatOf returns the data format in o. For a cluster, this is the format of the cluster's state.
-// For a member, it is the newest format that the manager supports. If o contains no format number,
-// it is older than these numbers, and FormatOf returns the first format.
-func FormatOf(o interface{ GetFormat() uint32 }) uint32 { return max(1, o.GetFormat()) }
-
 // Save writes the snapshot in the format that Load reads: a SnapshotHeader and then every object,
 // each with its length before it.
 func (s Snapshot) Save(w io.Writer) error {

@@ -58,22 +58,6 @@ func RouteBackends(r *warrenv1.Route) iter.Seq[*warrenv1.RouteBackend] {
 	}
 }
 
-// NewRouteSetting names a setting of a service's routes that needs the fourth format of the state. It
-// returns "" if the service has none.
-func NewRouteSetting(spec *warrenv1.ServiceSpec) string {
-	for _, r := range spec.GetRoutes() {
-		switch {
-		case r.GetForwardAuth() != nil:
-			return "forward auth"
-		case r.GetRedirect() != nil:
-			return "redirects of routes"
-		case len(r.GetErrorPages()) > 0:
-			return "error pages"
-		}
-	}
-	return ""
-}
-
 // BackendText returns a backend in the form SERVICE[:PORT]/PATH.
 func BackendText(b *warrenv1.RouteBackend) string {
 	text := b.GetService()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cuemby/warren/internal/daemon/dataformat"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/consensus"
@@ -56,7 +57,9 @@ func (m *Membership) prepareReplacement(ctx context.Context, node *consensus.Nod
 					"or run `warrenctl cluster leave --manager --force` on it", m.NameOf(other), old.GetHostname())
 			}
 			abandoned = append(abandoned, other)
-		case reachable[other] && state.FormatOf(member) < state.Format4: // as the leader, it would not remove the lost manager
+		case reachable[other] && len(dataformat.Newer(&statev1.Member{Replaces: old}, state.FormatOf(member))) > 0:
+			// As the leader, it would not remove the lost manager. The cluster's format cannot decide
+			// this, because it waits for the lost manager.
 			return refusal.NotPossible("%s runs version %s, which cannot replace managers: run `warrenctl manager rm %s`, and then join without --replace",
 				m.NameOf(other), version.Display(member.GetVersion()), old.GetId())
 		}

@@ -419,3 +419,15 @@ func TestTextOfProgramBecomesOneShortLine(t *testing.T) {
 		t.Errorf("got %d bytes: %q", len(got), got)
 	}
 }
+
+// An older leader resolves an alert in PagerDuty by its key, so the alert must be opened with this key.
+func TestAlertHasNoIncidentInOldFormat(t *testing.T) {
+	for format, want := range map[uint32]bool{3: false, 4: true} {
+		store, c := state.NewStore(), cluster("ops")
+		c.Format = format
+		statetest.Put(t, store, c, node(down))
+		if alerts := run(t, store, statetest.Epoch); len(alerts) != 1 || (alerts[0].GetIncident() != "") != want {
+			t.Errorf("format %d: %v", format, alerts)
+		}
+	}
+}

@@ -69,7 +69,9 @@ func decide(f finder, keys []string) (*state.Transaction, map[string]time.Time) 
 				alert.Remedy, alert.Affected, alert.AffectedCount = p.storedRemedy(), nil, 0
 				dropMissingReceivers(all, alert)
 				alert.Since, alert.Pending = cmp.Or(p.GetSince(), timestamppb.New(f.now)), receiversOf(all, alert)
-				alert.Incident = incident(cluster, alert.GetKey(), f.now)
+				if f.Knows(&warrenv1.Alert{Incident: "any"}) { // an older leader would resolve `key` in PagerDuty
+					alert.Incident = incident(cluster, alert.GetKey(), f.now)
+				}
 				after.Alerts = append(after.Alerts, alert)
 			}
 		}

@@ -56,6 +56,11 @@ func (v *survey) withReason(why *warrenv1.Reason) *warrenv1.Service {
 // recordSuccess marks a revision of a service that runs to its end when all its programs have succeeded,
 // so that it never runs again. It returns nil if there is nothing to mark.
 func (v *survey) recordSuccess() *warrenv1.Service {
+	// After a return to a marked revision, no task shows that it has run. An older leader would run it
+	// then, at any later time.
+	if len(v.succeeded) == 0 || !v.snapshot.Knows(&warrenv1.Service{SucceededRevisions: []uint64{1}}) {
+		return nil
+	}
 	replicas := int(v.service.GetSpec().GetReplicated().GetReplicas())
 	for _, revision := range slices.Sorted(maps.Keys(v.succeeded)) {
 		if replicas > 0 && v.succeeded[revision] >= replicas && !slot.Succeeded(v.service, revision) {

@@ -23,10 +23,11 @@ func (d *decision) stopLast(c candidate) {
 	d.checkDue(c.task)
 }
 
-// mayHold reports whether all agents support held tasks. Nodes that are down get no new tasks.
+// mayHold reports whether all managers and agents support held tasks. An older leader would never
+// release them. Nodes that are down get no new tasks.
 func (d *decision) mayHold() bool {
 	if d.holds == nil {
-		d.holds = new(true)
+		d.holds = new(d.snapshot.Knows(&warrenv1.Task{Held: true}))
 		for n := range d.snapshot.Nodes() {
 			supported := slices.Contains(n.GetFacts().GetFeatures(), warrenv1.AgentFeature_AGENT_FEATURE_HELD_TASKS)
 			if !supported && n.GetStatus().GetState() != warrenv1.NodeState_NODE_STATE_DOWN {

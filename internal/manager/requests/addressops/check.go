@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/cuemby/warren/internal/manager/requests"
-	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/floating"
 	"github.com/cuemby/warren/internal/manager/rules/netconfig"
 	"github.com/cuemby/warren/internal/manager/rules/placement"
@@ -30,9 +29,6 @@ const maxSubnetsText = 200
 func newAddress(s state.Snapshot, spec *warrenv1.FloatingAddressSpec) (*warrenv1.FloatingAddress, error) {
 	addr, err := parse(spec.GetAddress())
 	if err != nil {
-		return nil, err
-	}
-	if err := admission.CheckFormat(s, state.Format4, "floating addresses"); err != nil {
 		return nil, err
 	}
 	id := addr.String()

@@ -146,14 +146,6 @@ func (h *Handler) UpdateCluster(ctx context.Context, req *warrenv1.UpdateCluster
 				return err
 			}
 		}
-		if err := checkLimitsReady(s, spec); err != nil {
-			return err
-		}
-		if page := spec.GetErrorPage(); page != "" && page != cluster.GetSpec().GetErrorPage() {
-			if err := admission.CheckFormat(s, state.Format4, "error pages"); err != nil {
-				return err
-			}
-		}
 		if err := writeEABKey(ctx, h.Authority, s, t, spec.GetAcme(), req.GetAcmeEabKey()); err != nil {
 			return err
 		}
@@ -173,31 +165,6 @@ func (h *Handler) UpdateCluster(ctx context.Context, req *warrenv1.UpdateCluster
 		return nil, err
 	}
 	return &warrenv1.UpdateClusterResponse{Cluster: after.Cluster()}, nil
-}
-
-// checkLimitsReady refuses rebalancing, and new limits for operators and stacks, until every manager
-// applies them. An older manager that becomes the leader would ignore them.
-func checkLimitsReady(s state.Snapshot, after *warrenv1.ClusterSpec) error {
-	before := s.Cluster().GetSpec()
-	if on := warrenv1.Rebalancing_REBALANCING_ON; after.GetRebalancing() == on && before.GetRebalancing() != on {
-		if err := admission.CheckFormat(s, state.Format4, "automatic rebalancing"); err != nil {
-			return err
-		}
-	}
-	if after.GetReserveHostAccess() && !before.GetReserveHostAccess() {
-		return admission.CheckFormat(s, state.Format3, "host access only for admins")
-	}
-	for stack, quota := range after.GetStackQuotas() {
-		if quota.GetMirroredBytes() != before.GetStackQuotas()[stack].GetMirroredBytes() {
-			return admission.CheckFormat(s, state.Format4, "quotas for mirrored volumes")
-		}
-	}
-	for stack, quota := range after.GetStackQuotas() {
-		if !proto.Equal(quota, before.GetStackQuotas()[stack]) {
-			return admission.CheckFormat(s, state.Format3, "quotas of stacks")
-		}
-	}
-	return nil
 }
 
 // GetVersion implements warrenv1connect.ClusterServiceHandler.

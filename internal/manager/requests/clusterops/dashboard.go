@@ -60,12 +60,6 @@ func writeDashboard(ctx context.Context, a *authority.Authority, s state.Snapsho
 			return err
 		}
 	}
-	if before == nil && after != nil {
-		// An older manager that becomes the leader would let services use the client secret.
-		if err := admission.CheckFormat(s, state.Format3, "the dashboard for a team"); err != nil {
-			return err
-		}
-	}
 	spec := &warrenv1.SecretSpec{Kind: warrenv1.SecretKind_SECRET_KIND_SECRET, Name: specs.DashboardSecret, ForBackups: true}
 	stored := s.Secret(specs.SecretID(spec.GetKind(), spec.GetName()))
 	foreign := stored != nil && !stored.GetSpec().GetForBackups()

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -40,9 +39,7 @@ func checkIPv6Ready(s state.Snapshot) error {
 	if len(why) > 0 {
 		return refusal.Errorf(refusal.NotPossibleNow, "the cluster cannot use IPv6 yet: %s", strings.Join(why, "; "))
 	}
-	// Every released version of a manager that knows this format also knows the IPv6 range. An older
-	// manager that becomes the leader would not send the range to the agents.
-	return admission.CheckFormat(s, state.Format3, "IPv6 on the overlay")
+	return nil
 }
 
 // maxNodeNames limits how many nodes an error names.

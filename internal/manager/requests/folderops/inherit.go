@@ -164,7 +164,7 @@ func bindsOf(s state.Snapshot, stack string) (all []bind) {
 // mounted paths of the nodes that have no record yet, because the services that mount them will be
 // gone.
 func Remove(s state.Snapshot, t *state.Transaction, stack string) {
-	if state.FormatOf(s.Cluster()) < state.Format4 {
+	if !s.Knows(&warrenv1.Folder{}) {
 		return
 	}
 	recorded := map[string]bool{}

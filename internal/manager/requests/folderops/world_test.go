@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/daemon/dataformat"
 	"github.com/cuemby/warren/internal/manager/requests/folderops"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -46,7 +47,7 @@ func newWorld(t testing.TB) *world {
 	w := &world{t: t, s: state.NewStore().Snapshot(), dir: "/home/me/shop", disks: map[string]map[string]string{"n1": {}, "n2": {}}}
 	w.request.Stack = "shop"
 	w.write(func(t *state.Transaction) {
-		t.Create(&warrenv1.Cluster{Meta: &warrenv1.Meta{Id: "cluster"}, Format: state.Format4})
+		t.Create(&warrenv1.Cluster{Meta: &warrenv1.Meta{Id: "cluster"}, Format: dataformat.Manager()})
 		for name := range w.disks {
 			t.Create(&warrenv1.Node{
 				Meta: &warrenv1.Meta{Id: name}, Spec: &warrenv1.NodeSpec{}, Status: &warrenv1.NodeStatus{State: warrenv1.NodeState_NODE_STATE_READY},

@@ -35,7 +35,7 @@ func checkDigest(text string) error {
 
 // checkPush returns an error if no images can be pushed now.
 func checkPush(s state.Snapshot) error {
-	return admission.CheckFormat(s, state.Format3, "pushed images")
+	return admission.CheckFormatFor(s, &warrenv1.Image{})
 }
 
 // CheckBlobs implements warrenv1connect.ImageServiceHandler.

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/manager/requests/serviceops"
-	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -32,9 +31,6 @@ func (h *Handler) SetMaintenance(ctx context.Context, req *warrenv1.SetMaintenan
 		if next != nil {
 			if len(service.GetSpec().GetRoutes()) == 0 {
 				return refusal.NotPossible("service %s has no route, so nobody would see the page: `warrenctl route ls` lists the routes", name)
-			}
-			if err := admission.CheckFormat(s, state.Format4, "maintenance pages"); err != nil {
-				return err
 			}
 			if next.Since, next.By = before.GetSince(), before.GetBy(); before == nil {
 				next.Since, next.By = timestamppb.New(time.Now()), caller.From(ctx).Name

@@ -28,9 +28,6 @@ const scheduleNameRule = "must be 1 to 50 characters of a-z, 0-9, - and _, start
 // CheckSchedule checks a schedule's spec. The job of a schedule must pass all checks that it would
 // have to pass if it were created now.
 func CheckSchedule(ctx context.Context, s state.Snapshot, spec *warrenv1.ScheduleSpec) error {
-	if err := admission.CheckSupported(s, "schedules"); err != nil {
-		return err
-	}
 	if !specs.IsName(spec.GetName()) {
 		return refusal.Invalid(reason.NewProblem("schedule.name", scheduleNameRule, "spec.name"))
 	}

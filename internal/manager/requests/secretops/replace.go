@@ -13,9 +13,6 @@ import (
 // Replace stores a secret of the cluster's settings, in place of its earlier values and labels. It
 // deletes the secret if the value is empty.
 func Replace(ctx context.Context, a *authority.Authority, s state.Snapshot, t *state.Transaction, spec *warrenv1.SecretSpec, value []byte) error {
-	if err := requests.CheckFormat(s); err != nil {
-		return err
-	}
 	id := specs.SecretID(spec.GetKind(), spec.GetName())
 	stored := s.Secret(id)
 	deleteValues(s, t, stored)

@@ -64,9 +64,6 @@ func (h *Handler) CreateSecret(ctx context.Context, req *warrenv1.CreateSecretRe
 	id := specs.SecretID(spec.GetKind(), spec.GetName())
 	var created *warrenv1.Secret
 	after, err := h.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
-		if err := requests.CheckFormat(s); err != nil {
-			return err
-		}
 		if s.Secret(id) != nil {
 			return alreadyExists(spec.GetKind(), spec.GetName())
 		}

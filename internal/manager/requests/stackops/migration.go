@@ -46,6 +46,10 @@ func (p *stackPlan) planMigration(before *warrenv1.Service, spec *warrenv1.Servi
 			}
 			return spec, true
 		}
+		if !specs.IsJob(spec) && !p.before.Knows(&warrenv1.Service{SucceededRevisions: []uint64{1}}) {
+			p.warnings = append(p.warnings, "the earlier version of the migration "+spec.GetName()+
+				" runs again, because the cluster is not upgraded completely")
+		}
 	}
 	return spec, false
 }

@@ -56,9 +56,6 @@ type stackPlan struct {
 // plan adds the changes of a deploy to t. If the result has problems or unstored values, t is
 // incomplete and must not be written.
 func (h *Handler) plan(ctx context.Context, s state.Snapshot, t *state.Transaction, d *deployment) (*stackPlan, error) {
-	if err := requests.CheckFormat(s); err != nil {
-		return nil, err
-	}
 	if s.Stack(d.stack).GetRemoving() { // since awaitRemoval
 		return nil, refusal.NotPossible("stack %s is being removed and cannot be changed", d.stack)
 	}

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/manager/requests"
-	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -82,9 +81,6 @@ func (p *stackPlan) planFiles(ctx context.Context, path string, owners bool, mou
 	name := specs.FilesName(stack, path)
 	if slices.ContainsFunc(p.files, func(f *warrenv1.FilesPlan) bool { return f.GetName() == name }) {
 		return name, nil
-	}
-	if err := admission.CheckFormat(p.before, state.Format4, "files that travel with a stack"); err != nil {
-		return "", err
 	}
 	id := specs.SecretID(specs.FilesKind, name)
 	existing := p.before.Secret(id)

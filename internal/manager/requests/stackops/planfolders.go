@@ -27,7 +27,7 @@ const foldersTimeout = 5 * time.Second
 // newChoice begins the choice about the folders of a deploy. It returns nil if there is nothing to choose,
 // or if older managers are in the cluster. All bind mounts then stay as they are.
 func newChoice(ctx context.Context, s state.Snapshot, d *deployment) *folderops.Choice {
-	if d.rollbackOf != 0 || state.FormatOf(s.Cluster()) < state.Format4 {
+	if d.rollbackOf != 0 || !s.Knows(&warrenv1.Folder{}) {
 		return nil
 	}
 	return folderops.New(s, folderops.Request{

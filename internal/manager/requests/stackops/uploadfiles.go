@@ -13,7 +13,7 @@ import (
 
 // uploadFiles stores the content of a file or a folder for the next deploy. The value is a PackedFiles.
 func (h *Handler) uploadFiles(ctx context.Context, name string, value []byte) (*warrenv1.UploadStackValueResponse, error) {
-	if err := admission.CheckFormat(h.Store.Snapshot(), state.Format4, "files that travel with a stack"); err != nil {
+	if err := admission.CheckFormatFor(h.Store.Snapshot(), &warrenv1.SecretSpec{Kind: specs.FilesKind}); err != nil {
 		return nil, err
 	}
 	packed, err := filetree.Parse(value)

@@ -93,9 +93,6 @@ func (h *Handler) UploadStackValue(ctx context.Context, req *warrenv1.UploadStac
 // already uploaded.
 func (h *Handler) upload(ctx context.Context, secretID string, v stackValue) error {
 	_, err := h.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
-		if err := requests.CheckFormat(s); err != nil {
-			return err
-		}
 		last := requests.LastVersion(s, secretID)
 		if _, uploaded, err := h.findUpload(s, secretID, last, v); err != nil || uploaded != nil {
 			return err

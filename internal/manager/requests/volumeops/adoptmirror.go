@@ -8,7 +8,6 @@ import (
 
 	"github.com/cuemby/warren/internal/id"
 	"github.com/cuemby/warren/internal/manager/requests"
-	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/mirroring"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -76,7 +75,7 @@ func (h *Handler) findUnknownMirror(s state.Snapshot, name, ref string) (*unknow
 		return nil, refusal.Errorf(refusal.Mistake, "there are different volumes with the name %s (on %s): "+
 			"choose one with --node", name, strings.Join(hosts, "; on "))
 	}
-	return &found[0], admission.CheckFormat(s, state.Format4, "mirrored volumes")
+	return &found[0], nil
 }
 
 // hosts returns the hostnames of the nodes with a copy, for a message.

@@ -60,9 +60,6 @@ func create(s state.Snapshot, t *state.Transaction, _ requests.Call, req *warren
 	if len(req.GetNodes()) > 0 && !spec.GetMirrored() {
 		return nil, refusal.InvalidField("nodes", "only the nodes of a mirrored volume can be chosen")
 	}
-	if err := requests.CheckFormat(s); err != nil {
-		return nil, err
-	}
 	spec.SizeBytes = specs.MirrorSize(spec.GetSizeBytes())
 	if volume := s.VolumeByName(spec.GetName()); volume != nil {
 		if err := cmp.Or(sameVolume(volume.GetSpec(), spec), sameMirror(s, volume, spec, req.GetNodes())); err != nil {

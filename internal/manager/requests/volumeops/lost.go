@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -23,6 +24,9 @@ func isLost(s state.Snapshot, c *warrenv1.VolumeCopy) bool {
 // named, or else a node on which the tasks can run. It prefers the node that has other volumes of these
 // tasks, then nodes without faults, and then the node with the most free space.
 func (r *volumeRestore) successorNode(s state.Snapshot) (*warrenv1.Node, error) {
+	if err := admission.CheckFormatFor(s, &warrenv1.VolumeCopy{Superseded: true}); err != nil {
+		return nil, refusal.NotPossible("%v; if the node is gone for good, run `warrenctl node rm`, and restore again", err)
+	}
 	if !r.start.GetReplace() {
 		return nil, r.needsConsent(s, r.lost)
 	}

@@ -130,9 +130,6 @@ func servicesOf(s state.Snapshot, c *warrenv1.VolumeCopy) (names []string) {
 // volume too. A new copy is marked for deletion until it is complete. So it disappears if the
 // restore fails in any way.
 func (r *volumeRestore) reserve(s state.Snapshot, t *state.Transaction) (err error) {
-	if err := requests.CheckFormat(s); err != nil {
-		return err
-	}
 	name := r.start.GetName()
 	r.copy, r.lost, r.hold.created = nil, nil, ""
 	if r.volume = s.VolumeByName(name); r.volume == nil {

@@ -235,3 +235,18 @@ func TestRestoreAddsCopyOnlyWithFlag(t *testing.T) {
 		}
 	}
 }
+
+// An older leader would give the superseded copy to tasks again when its node returns.
+func TestRestoreReplacesNoLostCopyInOldFormat(t *testing.T) {
+	r, _ := Machines(t, func(*warrenv1.OpenStream) []*warrenv1.RelayRequest { return nil })
+	cluster, lost := proto.CloneOf(r.Store.Snapshot().Cluster()), proto.CloneOf(r.Store.Snapshot().Node(SecondNode))
+	cluster.Format, lost.Status.State = 3, warrenv1.NodeState_NODE_STATE_DOWN
+	statetest.Put(t, r.Store, append(volumeOn(SecondNode), cluster, lost)...)
+	stream, err := warrenv1connect.NewVolumeServiceClient(rpc.NewClient(r.Locally(nil), "http://manager")).RestoreVolume(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = stream.Send(&warrenv1.RestoreVolumeRequest{Start: &warrenv1.RestoreVolumeStart{Name: "data", Replace: true}})
+	_, err = stream.CloseAndReceive()
+	Refused(t, err, connect.CodeFailedPrecondition, "replaces the copy on a lost node", "warrenctl node rm")
+}

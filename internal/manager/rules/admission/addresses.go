@@ -12,7 +12,7 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// CheckNetwork refuses a network that becomes internal while a manager or an agent would ignore this.
+// CheckNetwork refuses a network that becomes internal while an agent would ignore this.
 // `before` is nil for a new network.
 func CheckNetwork(s state.Snapshot, before, spec *warrenv1.NetworkSpec) error {
 	if !spec.GetInternal() || before.GetInternal() {
@@ -21,12 +21,9 @@ func CheckNetwork(s state.Snapshot, before, spec *warrenv1.NetworkSpec) error {
 	return checkAllAgents(s, warrenv1.AgentFeature_AGENT_FEATURE_INTERNAL_NETWORKS, "internal networks")
 }
 
-// checkAllAgents returns an error unless all managers and agents have a feature of the fourth format.
-// Settings of networks need this, because they also apply to tasks that already run.
+// checkAllAgents returns an error unless all agents have a feature. Settings of networks need this,
+// because they also apply to tasks that already run.
 func checkAllAgents(s state.Snapshot, feature warrenv1.AgentFeature, what string) error {
-	if err := CheckFormat(s, state.Format4, what); err != nil {
-		return err
-	}
 	for n := range s.Nodes() {
 		if facts := n.GetFacts(); facts.GetAgentVersion() != "" && !slices.Contains(facts.GetFeatures(), feature) {
 			return refusal.Errorf(refusal.NotPossibleNow,
@@ -35,15 +32,6 @@ func checkAllAgents(s state.Snapshot, feature warrenv1.AgentFeature, what string
 		}
 	}
 	return nil
-}
-
-// checkProcessSettings refuses settings such as cpu_shares while a manager may not know them.
-func checkProcessSettings(s state.Snapshot, spec *warrenv1.ServiceSpec) error {
-	const feature = warrenv1.AgentFeature_AGENT_FEATURE_PROCESS_SETTINGS
-	if !slices.Contains(specs.Features(spec.GetTask()), feature) {
-		return nil
-	}
-	return CheckFormat(s, state.Format4, specs.FeatureName(feature))
 }
 
 // checkAddresses checks the fixed addresses that a service gets on its networks.

@@ -5,13 +5,12 @@ import (
 	"testing"
 
 	"github.com/cuemby/warren/internal/manager/rules/admission"
-	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 func TestInternalNetworkRefusedWhileAnAgentIsOld(t *testing.T) {
-	store := statetest.New(t, statetest.Cluster(func(c *warrenv1.Cluster) { c.Format = state.Format4 }),
+	store := statetest.New(t, statetest.Cluster(),
 		statetest.Node("n1", func(n *warrenv1.Node) { n.Facts.AgentVersion = "0.3.0" }))
 	internal := &warrenv1.NetworkSpec{Name: "back", Internal: true}
 	if err := admission.CheckNetwork(store.Snapshot(), nil, internal); err == nil || !strings.Contains(err.Error(), "n1 runs version 0.3.0") {

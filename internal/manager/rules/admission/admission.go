@@ -2,9 +2,7 @@ package admission
 
 import (
 	"cmp"
-	"slices"
 	"strings"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -29,15 +27,6 @@ func Admit(s state.Snapshot, t *state.Transaction, before *warrenv1.Service, spe
 		return nil, err
 	}
 	if spec, err = assignSecrets(s, t, before.GetSpec(), spec); err != nil {
-		return nil, err
-	}
-	if err := checkSettings(s, spec); err != nil {
-		return nil, err
-	}
-	if err := checkProcessSettings(s, spec); err != nil {
-		return nil, err
-	}
-	if err := checkNewFeatures(s, before.GetSpec(), spec); err != nil {
 		return nil, err
 	}
 	if spec, err = assignVolumes(s, t, before.GetSpec(), spec); err != nil {
@@ -133,45 +122,4 @@ func WithoutImagePlatforms(spec *warrenv1.ServiceSpec) *warrenv1.ServiceSpec {
 		spec.Placement = nil
 	}
 	return spec
-}
-
-// checkSettings refuses new settings until the state has the second format. Until then, a manager
-// may still run the first released version of Warren, which does not know them. If this manager
-// became the leader, it would open ports on all addresses of all nodes, even ports that are
-// published only on 127.0.0.1. It would also place tasks on nodes that ignore the new settings. The
-// same is true for --docker-socket, which only managers with the third format know.
-func checkSettings(s state.Snapshot, spec *warrenv1.ServiceSpec) error {
-	switch {
-	case spec.GetTask().GetContainer().GetDockerSocket() != warrenv1.DockerSocket_DOCKER_SOCKET_UNSPECIFIED:
-		return CheckFormat(s, state.Format3, specs.FeatureName(warrenv1.AgentFeature_AGENT_FEATURE_DOCKER_SOCKET))
-	case specs.IsJob(spec):
-		return CheckSupported(s, "jobs")
-	case slices.ContainsFunc(specs.Publications(spec), func(p specs.Publication) bool { return specs.PortAddress(p.GetAddress()).IsValid() }):
-		return CheckSupported(s, "ports on one address")
-	case slices.Contains(specs.Features(spec.GetTask()), warrenv1.AgentFeature_AGENT_FEATURE_CONTAINER_SETTINGS):
-		return CheckSupported(s, specs.FeatureName(warrenv1.AgentFeature_AGENT_FEATURE_CONTAINER_SETTINGS))
-	case specs.ExpectsUsers(spec.GetTask()):
-		return CheckSupported(s, specs.FeatureName(warrenv1.AgentFeature_AGENT_FEATURE_EXEC))
-	}
-	return nil
-}
-
-// secondFormat is version 2 of the managers' data format. The first released version of Warren
-// knows only version 1.
-const secondFormat = 2
-
-// CheckSupported returns an error until the state has the second format. The first released version
-// of Warren does not know the settings that `what` names, and managers can go back to this version
-// until the whole cluster has been upgraded.
-func CheckSupported(s state.Snapshot, what string) error { return CheckFormat(s, secondFormat, what) }
-
-// CheckFormat returns an error until the state has at least this format, which `what` needs.
-func CheckFormat(s state.Snapshot, needed uint32, what string) error {
-	if state.FormatOf(s.Cluster()) >= needed {
-		return nil
-	}
-	if why := ThisBuild().WaitsFor(s, time.Now()); len(why) > 0 {
-		return refusal.Errorf(refusal.NotPossibleNow, "%s can be used when the whole cluster has been upgraded: %s", what, why[0])
-	}
-	return refusal.Errorf(refusal.Away, "the managers are changing to the data format that has %s: try again in a moment", what)
 }

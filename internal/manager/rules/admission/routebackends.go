@@ -19,12 +19,10 @@ import (
 // resolveRoutes returns a spec whose routes contain the full name and the stack of each service that they
 // call, and the settings of the middlewares that they name. `before` is nil for a new service.
 func resolveRoutes(s state.Snapshot, before, spec *warrenv1.ServiceSpec) (*warrenv1.ServiceSpec, error) {
-	setting := specs.NewRouteSetting(spec)
-	if setting == "" {
+	if !slices.ContainsFunc(spec.GetRoutes(), func(r *warrenv1.Route) bool {
+		return r.GetForwardAuth() != nil || r.GetRedirect() != nil || len(r.GetErrorPages()) > 0
+	}) {
 		return spec, nil
-	}
-	if err := CheckFormat(s, state.Format4, setting); err != nil {
-		return nil, err
 	}
 	spec = proto.CloneOf(spec)
 	r := resolver{Snapshot: s, spec: spec, before: before, untrusted: map[string]bool{}}

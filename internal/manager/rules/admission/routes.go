@@ -29,9 +29,6 @@ func claimRoutes(s state.Snapshot, t *state.Transaction, before *warrenv1.Servic
 	if len(spec.GetRoutes()) == 0 {
 		return nil
 	}
-	if err := CheckSupported(s, "routes"); err != nil {
-		return err
-	}
 	if err := claimRouteSecrets(s, t, before.GetSpec(), spec); err != nil {
 		return err
 	}

@@ -30,14 +30,14 @@ func MayAffectSharing(s state.Snapshot, t *state.Transaction) bool {
 // examines the whole state, because a change of a provider can make its guests impossible. Problems that
 // the state had before are allowed.
 func CheckSharing(before, after state.Snapshot, changes []state.Change) error {
-	changed, shares := false, false
+	changed := false
 	var found []string
 	for _, c := range changes {
 		switch o := c.After.(type) {
 		case *warrenv1.Schedule:
-			changed, shares = true, shares || o.GetSpec().GetJob().GetTask().GetSharing() != nil
+			changed = true
 		case *warrenv1.Service:
-			changed, shares = true, shares || o.GetSpec().GetTask().GetSharing() != nil
+			changed = true
 			if was, _ := c.Before.(*warrenv1.Service); specs.IsJob(o.GetSpec()) && was.GetRevision() != o.GetRevision() {
 				found = append(found, guestProblems(after, guest{"job " + o.GetSpec().GetName(), o.GetSpec()})...)
 			}
@@ -45,11 +45,6 @@ func CheckSharing(before, after state.Snapshot, changes []state.Change) error {
 	}
 	if !changed {
 		return nil
-	}
-	if shares {
-		if err := CheckFormat(before, state.Format4, "shared namespaces and volumes_from"); err != nil {
-			return err
-		}
 	}
 	if problems := sharingProblems(after); len(problems) > 0 {
 		had := sharingProblems(before)

@@ -29,9 +29,6 @@ func assignVolumes(s state.Snapshot, t *state.Transaction, before, spec *warrenv
 	if len(mounts) == 0 {
 		return spec, nil
 	}
-	if err := CheckSupported(s, "stacks, secrets, configs and volumes"); err != nil {
-		return nil, err
-	}
 	used := map[string]bool{}
 	for _, m := range before.GetTask().GetContainer().GetMounts() {
 		for volume := range existingVolumes(s, before, m) {

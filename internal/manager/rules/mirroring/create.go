@@ -8,7 +8,6 @@ import (
 	"github.com/docker/go-units"
 
 	"github.com/cuemby/warren/internal/id"
-	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/mirror/arbiter"
@@ -36,9 +35,6 @@ func Create(s state.Snapshot, t *state.Transaction, volume *warrenv1.Volume, nod
 // Plan returns the mirror that Create would add.
 func Plan(s state.Snapshot, volume *warrenv1.Volume, nodes []*warrenv1.Node) (*warrenv1.Mirror, error) {
 	name, size := volume.GetSpec().GetName(), specs.MirrorSize(volume.GetSpec().GetSizeBytes())
-	if err := checkFormat(s); err != nil {
-		return nil, err
-	}
 	if err := CheckUsers(s, name); err != nil {
 		return nil, err
 	}
@@ -75,9 +71,6 @@ func Plan(s state.Snapshot, volume *warrenv1.Volume, nodes []*warrenv1.Node) (*w
 // New returns the mirror of a volume with copies on the given nodes. The peer may be empty. For a
 // conversion, `hold` is the id of the hold on the plain copy, which is on the writer's node.
 func New(s state.Snapshot, volume *warrenv1.Volume, size int64, writer, peer, hold string) (*warrenv1.Mirror, error) {
-	if err := checkFormat(s); err != nil {
-		return nil, err
-	}
 	port, err := FreePort(s)
 	if err != nil {
 		return nil, err
@@ -89,10 +82,6 @@ func New(s state.Snapshot, volume *warrenv1.Volume, size int64, writer, peer, ho
 	}
 	mirrorwire.SetVolume(m, arbiter.New(volume.GetMeta().GetId(), writer, peer, specs.MirrorSize(size), hold))
 	return m, nil
-}
-
-func checkFormat(s state.Snapshot) error {
-	return admission.CheckFormat(s, state.Format4, "mirrored volumes")
 }
 
 // FreePort returns a port for a new mirror, which no other mirror has and no service publishes.
