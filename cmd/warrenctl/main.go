@@ -24,6 +24,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +42,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/trust/access"
+	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -131,9 +133,30 @@ func run(ctx context.Context, args []string, streams *output.Streams) int {
 	if ctx.Err() != nil && connect.CodeOf(err) == connect.CodeCanceled {
 		err = failure.ErrInterrupted
 	}
-	reportTo(session.Role, streams, err)
+	if connect.CodeOf(err) == connect.CodePermissionDenied {
+		err = cmp.Or(refusedCommand(session.User, parsed), err)
+	}
+	reportTo(session.User.Role, streams, err)
 	session.Close()
 	return failure.ExitCode(err)
+}
+
+// refusedCommand returns an error if the user's role may not run the command, or use one of its flags.
+func refusedCommand(user caller.Caller, parsed *kong.Context) error {
+	var words, flags []string
+	for _, p := range parsed.Path {
+		if p.Command != nil && !p.Command.Hidden {
+			words = append(words, p.Command.Name)
+		} else if p.Flag != nil {
+			flags = append(flags, " --"+p.Flag.Name)
+		}
+	}
+	for _, flag := range append(flags, "") {
+		if err := access.CheckCommand(user, strings.Join(words, " ")+flag); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // newParser returns the parser of the command line. It knows the flags only of the called command,

@@ -262,26 +262,6 @@ func TestOutputStaysText(t *testing.T) {
 	b.do("wait for the result", chromedp.PollFunction[chromedp.Void]("() => document.querySelectorAll('.log > div').length === 1"))
 }
 
-// Users who are limited to a stack cannot see the whole cluster. They see the reason, and not an
-// empty cluster.
-func TestUserOfStackSeesReason(t *testing.T) {
-	c := start(t)
-	credentials, err := c.NewUser(t.Context(), "sam", warrenv1.Role_ROLE_STACK_OPERATOR, "shop")
-	if err != nil {
-		t.Fatal(err)
-	}
-	user, err := client.New(client.Options{Addrs: []string{c.Addr()}, Credentials: credentials})
-	if err != nil {
-		t.Fatal(err)
-	}
-	b := open(t, user)
-	b.visit("/")
-	b.sees("sam")
-	if n := b.count(".verdict, .lost"); n != 0 {
-		t.Error("the page shows a state of the cluster")
-	}
-}
-
 func TestPageReconnects(t *testing.T) {
 	c := start(t)
 	user, err := client.New(client.Options{Socket: c.Proxy.Addr})

@@ -34,7 +34,9 @@ func TestEachCallHasRow(t *testing.T) {
 			return strings.HasPrefix(r.request, name+" ") && strings.Contains(r.request+r.proof, "$stack")
 		}
 		roles := access.Declared(method).GetRoles()
-		if slices.ContainsFunc(roles, pki.IsStackUser) && !slices.Contains(roles, warrenv1.Role_ROLE_AGENT) && !slices.ContainsFunc(rows, aimed) {
+		// Requests without fields cannot aim at a stack: see TestOperatorOfStackSeesNoOtherStack.
+		aims := method.Input().Fields().Len() > 0 && !slices.Contains(roles, warrenv1.Role_ROLE_AGENT)
+		if slices.ContainsFunc(roles, pki.IsStackUser) && aims && !slices.ContainsFunc(rows, aimed) {
 			t.Errorf("users of stacks may call %s: add a row with $stack to %s", name, table)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/client/contexts"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/model/traceparent"
+	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -138,7 +139,8 @@ func (s *Session) inContext(without client.Options) (client.Options, error) {
 	if err != nil {
 		return without, fmt.Errorf("%w; `warrenctl context use local` returns to the manager on this machine", err)
 	}
-	s.keeper, s.Role = contexts.NewKeeper(store, name, c, s.Now), c.Credentials.Identity().Role
+	user := c.Credentials.Identity()
+	s.keeper, s.User = contexts.NewKeeper(store, name, c, s.Now), caller.Caller{Role: user.Role, Name: user.Name}
 	o := client.Options{Addrs: c.Managers, Credentials: c.Credentials, Verified: s.keeper.Saw}
 	if len(without.Addrs) > 0 {
 		o.Addrs = without.Addrs

@@ -20,10 +20,8 @@ import (
 	"syscall"
 	"time"
 
-	"connectrpc.com/connect/v2"
-
+	"github.com/cuemby/warren/internal/trust/access"
 	"github.com/cuemby/warren/internal/webui"
-	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // Dashboard is the command `dashboard`.
@@ -44,8 +42,8 @@ const headerTimeout = 10 * time.Second
 // Run runs the command.
 func (c *Dashboard) Run(ctx context.Context, s *Session) error {
 	// The page itself reports other errors, such as managers that cannot be reached.
-	if _, err := s.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{}); connect.CodeOf(err) == connect.CodePermissionDenied {
-		return errors.New("the dashboard shows the whole cluster, so users of a stack cannot open it: ask an admin for the role viewer")
+	if err := access.CheckCommand(s.User, "dashboard"); err != nil {
+		return err
 	}
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(int(c.Port))))
 	if errors.Is(err, syscall.EADDRINUSE) {

@@ -14,6 +14,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/progress"
 	"github.com/cuemby/warren/internal/ctl/output/view"
+	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -24,8 +25,8 @@ type Session struct {
 	*output.Streams
 	Connection Connection
 	keeper     *contexts.Keeper // nil if no context is used
-	// Role is the role of the context's user. It is unspecified without a context.
-	Role warrenv1.Role
+	// User has the name and the role of the context's user. It is empty without a context.
+	User caller.Caller
 	// chosenImages are the images whose digests the user has written: see chooseImages.
 	chosenImages []string
 

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/view"
 	"github.com/cuemby/warren/internal/model/specs"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -94,9 +96,13 @@ func (c *StackQuota) apply(spec *warrenv1.ClusterSpec) {
 }
 
 func (c *StackQuota) list(ctx context.Context, s *Session) error {
-	res, err := s.Client.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
-	if err != nil {
-		return err
+	var cluster *warrenv1.ClusterSpec
+	if !pki.IsStackUser(s.User.Role) { // users of a stack get its quota with the stack
+		res, err := s.Client.Cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
+		if err != nil {
+			return err
+		}
+		cluster = res.GetCluster().GetSpec()
 	}
 	existing, err := stacks.all(ctx, s)
 	if err != nil {
@@ -106,16 +112,15 @@ func (c *StackQuota) list(ctx context.Context, s *Session) error {
 	if err != nil && connect.CodeOf(err) != connect.CodeUnimplemented {
 		return err
 	}
-	cluster := res.GetCluster().GetSpec()
-	imageBytes := map[string]uint64{} // of the stacks to list: each one has a limit for its images
+	spaces := map[string]*warrenv1.StackImageSpace{} // of the stacks to list: each one has a limit for its images
 	for name := range cluster.GetStackQuotas() {
-		imageBytes[name] = 0
+		spaces[name] = nil
 	}
 	for _, space := range pushed.GetStacks() {
-		imageBytes[space.GetStack()] = space.GetUsedBytes()
+		spaces[space.GetStack()] = space
 	}
 	var entries []*warrenv1.StackEntry
-	for _, name := range slices.Sorted(maps.Keys(imageBytes)) {
+	for _, name := range slices.Sorted(maps.Keys(spaces)) {
 		if c.Stack != "" && c.Stack != name {
 			continue
 		}
@@ -124,8 +129,8 @@ func (c *StackQuota) list(ctx context.Context, s *Session) error {
 			entry = existing[at]
 		}
 		proto.Merge(entry, &warrenv1.StackEntry{
-			Quota: &warrenv1.StackQuota{ImageSpaceBytes: specs.StackImageSpace(cluster, name)},
-			Used:  &warrenv1.StackQuota{ImageSpaceBytes: imageBytes[name]},
+			Quota: &warrenv1.StackQuota{ImageSpaceBytes: cmp.Or(spaces[name].GetLimitBytes(), specs.StackImageSpace(cluster, name))},
+			Used:  &warrenv1.StackQuota{ImageSpaceBytes: spaces[name].GetUsedBytes()},
 		})
 		entries = append(entries, entry)
 	}

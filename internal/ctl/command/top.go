@@ -16,6 +16,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/view"
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -27,7 +28,9 @@ type Top struct {
 	Interval time.Duration `default:"1s" help:"Time between updates, at least 200ms (default ${default})." placeholder:"DURATION"`
 	Once     bool          `help:"Print once and exit. This is the default without a terminal."`
 	Output   string        `short:"o" enum:"table,json,yaml" default:"table" help:"Output format: table, json or yaml. json and yaml are printed once, with an object for each node." placeholder:"FORM"`
-	What     string        `arg:"" optional:"" enum:"all,nodes,tasks,node,task," default:"all" help:"Show nodes or tasks. Default: both."`
+	What     string        `arg:"" optional:"" enum:"all,nodes,tasks,node,task," default:"all" help:"Show nodes or tasks. Default: both; for the operator of a stack, only its tasks."`
+
+	ofStack bool // the managers send the user no load of nodes
 }
 
 // Help returns the text below the usage line.
@@ -47,6 +50,9 @@ func (c *Top) Run(ctx context.Context, s *Session) error {
 	if c.Interval < leastInterval || c.Interval > mostInterval {
 		return failure.Usagef("--interval %v: it must be from %v to %v", c.Interval, leastInterval, mostInterval)
 	}
+	if c.ofStack = pki.IsStackUser(s.User.Role); c.ofStack && !c.onlyNodes() {
+		c.What = "tasks"
+	}
 	if c.Once || c.Output != "table" || !s.Out.Terminal {
 		return c.once(ctx, s)
 	}
@@ -54,8 +60,13 @@ func (c *Top) Run(ctx context.Context, s *Session) error {
 }
 
 func (c *Top) request() *warrenv1.WatchUsageRequest {
-	return &warrenv1.WatchUsageRequest{Nodes: c.Node, Service: c.Service, Interval: durationpb.New(c.Interval)}
+	return &warrenv1.WatchUsageRequest{
+		Nodes: c.Node, Service: c.Service, Interval: durationpb.New(c.Interval),
+		MachinesOnly: c.ofStack && c.onlyNodes(), // the managers refuse this, and name the role
+	}
 }
+
+func (c *Top) onlyNodes() bool { return c.What == "node" || c.What == "nodes" }
 
 // This method prints the usage a single time, after every node has sent its usage or the reason why
 // it cannot.
@@ -214,7 +225,10 @@ func (c *Top) follow(ctx context.Context, s *Session, screen *topScreen, resumpt
 // frame returns the lines to draw: at most as many as fit on the terminal. The last line shows how
 // many lines were left out.
 func (c *Top) frame(s output.Stream, used *view.Usage) []string {
-	lines := []string{s.Paint(output.Faint, used.Summary()), ""}
+	var lines []string
+	if !c.ofStack {
+		lines = []string{s.Paint(output.Faint, used.Summary()), ""}
+	}
 	for _, part := range c.parts(s, used) {
 		lines = append(lines, strings.Split(strings.TrimSuffix(part, "\n"), "\n")...)
 	}

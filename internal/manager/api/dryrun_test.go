@@ -72,5 +72,5 @@ func TestDryRunReturnsErrorOfRequest(t *testing.T) {
 
 	vera := warrenv1connect.NewExplainServiceClient(rpc.NewClient(r.OverTLS(r.User(warrenv1.Role_ROLE_VIEWER, "vera")), r.URL()))
 	_, err = dryRun(t, vera, warrenv1connect.ServiceServiceDeleteServiceProcedure, &warrenv1.DeleteServiceRequest{Ref: "web"}, none)
-	Refused(t, err, connect.CodePermissionDenied, "DeleteService")
+	Refused(t, err, connect.CodePermissionDenied, `may not run "warrenctl service rm"`)
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/queries/events"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
+	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/transport/forward"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
@@ -19,7 +21,10 @@ import (
 const maxEventsPerMessage = 256
 
 // eventService sends events.
-type eventService struct{ log *events.Log }
+type eventService struct {
+	store *state.Store
+	log   *events.Log
+}
 
 var _ warrenv1connect.EventServiceHandler = (*eventService)(nil)
 
@@ -43,6 +48,7 @@ func (h *eventService) WatchEvents(ctx context.Context, req *warrenv1.WatchEvent
 		return refusal.Unavailable("the cluster has no leader, so there are no new events: try again later, or ask only for past events (no_follow)")
 	}
 	reader, batch := h.log.Reader(since), maxEventsPerMessage
+	reader.Scope = scope.Of(ctx, h.store.Snapshot())
 	if reader.Details = req.GetDetails(); reader.Details {
 		batch = 1 // the labels of one service can fill a large part of a message
 	}

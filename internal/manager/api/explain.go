@@ -21,8 +21,6 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/reason"
-	"github.com/cuemby/warren/internal/trust/caller"
-	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -50,7 +48,7 @@ func (h *explainService) Explain(ctx context.Context, req *warrenv1.ExplainReque
 	}
 	res, err := explainAny(s, req.GetObject(), req.GetRef(), h.log.Remembered())
 	if err != nil && connectError(err).Code() == connect.CodeNotFound {
-		if req.GetObject() == warrenv1.EventObject_EVENT_OBJECT_UNSPECIFIED && !pki.IsStackUser(caller.From(ctx).Role) {
+		if req.GetObject() == warrenv1.EventObject_EVENT_OBJECT_UNSPECIFIED {
 			if manager, err := h.explainManager(s, req.GetRef()); err == nil {
 				return manager, nil
 			}

@@ -306,7 +306,7 @@ func register(o Options, server *connect.Server, explain *explainService) {
 	warrenv1connect.RegisterImageServiceHandler(server, images)
 	warrenv1connect.RegisterOverviewServiceHandler(server, &overview.Handler{Store: o.Store, Membership: o.Membership})
 	warrenv1connect.RegisterAlertServiceHandler(server, &alertops.Handler{Store: o.Store, Write: write, Authority: o.Authority})
-	warrenv1connect.RegisterEventServiceHandler(server, &eventService{log: o.Events})
+	warrenv1connect.RegisterEventServiceHandler(server, &eventService{store: o.Store, log: o.Events})
 	warrenv1connect.RegisterSessionServiceHandler(server, o.Sessions)
 	warrenv1connect.RegisterLogServiceHandler(server, o.Logs)
 }

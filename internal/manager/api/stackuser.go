@@ -11,7 +11,7 @@ import (
 )
 
 // ownStacks is an interceptor for callers who may only use some stacks. It refuses requests about
-// other objects, and removes them from lists.
+// other objects. The handlers of lists leave out such objects themselves: see package scope.
 func (p permission) ownStacks(next connect.ServerFunc) connect.ServerFunc {
 	return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 		if who := caller.From(ctx); pki.IsStackUser(who.Role) {
@@ -21,7 +21,7 @@ func (p permission) ownStacks(next connect.ServerFunc) connect.ServerFunc {
 	}
 }
 
-// ownStacksStream checks the messages of a call.
+// ownStacksStream checks the requests of a call.
 type ownStacksStream struct {
 	connect.ServerStream
 	permission permission
@@ -38,11 +38,4 @@ func (s ownStacksStream) Receive(message any) error {
 		return connectError(err)
 	}
 	return nil
-}
-
-// Send implements connect.ServerStream.
-func (s ownStacksStream) Send(message any) error {
-	now := s.permission.store.Snapshot()
-	requests.StackUserOf(now, s.who).OwnPart(now, message)
-	return s.ServerStream.Send(message)
 }

@@ -2,9 +2,9 @@ package requests
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/cuemby/warren/internal/archives/filetree"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -37,23 +37,17 @@ func (u StackUser) CheckRegistry(s state.Snapshot, registry string) error {
 		"ask an operator of the whole cluster to run `warrenctl registry login %s`", registry)
 }
 
-// StackOfImage returns the stack of the user to which an image belongs by its name, or "". The name
-// library/shop is the same as shop, so it belongs to the stack shop, and not to a stack named library.
+// StackOfImage returns the stack of the user to which an image belongs by its name, or "".
 func (u StackUser) StackOfImage(name string) string {
 	for _, stack := range u.stacks {
 		if name == specs.FilesRepository(stack) {
 			return stack
 		}
 	}
-	path, onHub := strings.CutPrefix(specs.ImageRepository(name), specs.DockerHub+"/")
-	stack, rest, _ := strings.Cut(path, "/")
-	if stack == "library" && !strings.Contains(rest, "/") {
-		stack = rest
+	if stack := scope.StackOfImage(name); slices.Contains(u.stacks, stack) {
+		return stack
 	}
-	if !onHub || !slices.Contains(u.stacks, stack) {
-		return ""
-	}
-	return stack
+	return ""
 }
 
 // OwnsImage reports whether the user may list and download a pushed image.
@@ -80,20 +74,9 @@ func (u StackUser) isForeignDigest(s state.Snapshot, digest string) (foreign boo
 	return foreign
 }
 
-// ownImages removes the images of other stacks from a list.
-func (u StackUser) ownImages(s state.Snapshot, list *warrenv1.ListImagesResponse) {
-	list.Images = slices.DeleteFunc(list.GetImages(), func(e *warrenv1.ImageEntry) bool { return !u.OwnsImage(e.GetImage()) })
-	list.Stacks = slices.DeleteFunc(list.GetStacks(), func(e *warrenv1.StackImageSpace) bool {
-		return u.checkStack(e.GetStack()) != nil
-	})
-	for _, entry := range list.GetImages() {
-		u.ownImageEntry(s, entry)
-	}
-}
-
-// ownImageEntry removes the services and schedules of other stacks from the entry of an image. Of an
+// OwnImageEntry removes the services and schedules of other stacks from the entry of an image. Of an
 // image with a name outside the user's stacks, only what a deploy needs remains.
-func (u StackUser) ownImageEntry(s state.Snapshot, e *warrenv1.ImageEntry) {
+func (u StackUser) OwnImageEntry(s state.Snapshot, e *warrenv1.ImageEntry) {
 	e.Services = slices.DeleteFunc(e.GetServices(), func(name string) bool { return !u.has(s.ServiceByName(name).GetSpec()) })
 	e.Schedules = slices.DeleteFunc(e.GetSchedules(), func(name string) bool { return !u.has(s.Schedule(name).GetSpec()) })
 	if i := e.GetImage(); !u.OwnsImage(i) {

@@ -18,7 +18,7 @@ import (
 )
 
 // StackUser is a caller who may only use some stacks. Its methods check what the caller asks for,
-// what the answer contains, and what a request would change.
+// and what a request would change.
 type StackUser struct {
 	name   string
 	stacks []string
@@ -55,8 +55,29 @@ func (u StackUser) CheckRequest(s state.Snapshot, message any) error {
 			}
 		}
 		return nil
-	case *warrenv1.GetVersionRequest, *warrenv1.RenewRequest, *warrenv1.DryRunRequest, // the planned request is checked too
-		*warrenv1.ListStacksRequest, *warrenv1.ListServicesRequest, *warrenv1.ListSchedulesRequest, *warrenv1.ListSecretsRequest: // see OwnPart
+	case *warrenv1.GetVersionRequest, *warrenv1.RenewRequest, *warrenv1.GetInternalCARequest,
+		*warrenv1.DryRunRequest: // the planned request is checked too
+		return nil
+	case *warrenv1.ListStacksRequest, *warrenv1.ListServicesRequest, *warrenv1.ListSchedulesRequest,
+		*warrenv1.ListSecretsRequest, *warrenv1.ListVolumesRequest, *warrenv1.ListNetworksRequest,
+		*warrenv1.ListAlertsRequest, *warrenv1.WatchEventsRequest, *warrenv1.WatchOverviewRequest,
+		*warrenv1.ListImagesRequest, *warrenv1.GetImageRequest: // the handlers apply the caller's scope
+		return nil
+	case *warrenv1.ListTasksRequest:
+		return u.checkFilter(s, r.GetService())
+	case *warrenv1.ListRoutesRequest:
+		return u.checkFilter(s, r.GetService())
+	case *warrenv1.WatchUsageRequest:
+		if r.GetMachinesOnly() {
+			return u.refuse("and may not see the usage of nodes: %s; `warrenctl top` shows the tasks", needsViewer)
+		}
+		return u.checkFilter(s, r.GetService())
+	case *warrenv1.GetVolumeRequest:
+		return u.checkVolume(s, r.GetName())
+	case *warrenv1.GetNetworkRequest:
+		if !u.has(s.Network(r.GetRef()).GetSpec()) {
+			return u.refuse("and not network %s", r.GetRef())
+		}
 		return nil
 	case *warrenv1.DeployStackRequest:
 		return u.checkStack(r.GetName())
@@ -84,26 +105,17 @@ func (u StackUser) CheckRequest(s state.Snapshot, message any) error {
 		return u.checkSchedule(s, r.GetSpec().GetName())
 	case *warrenv1.RunScheduleRequest:
 		return u.checkSchedule(s, r.GetName())
-	case *warrenv1.ListTasksRequest:
-		if r.GetService() == "" {
-			return nil // see OwnPart
-		}
-		return u.checkService(s, r.GetService())
 	case *warrenv1.StreamLogsRequest:
 		if r.GetTask() != "" {
 			return u.checkTask(s, r.GetTask())
 		}
-		if service, _ := FindService(s, r.GetService()); service == nil {
-			return nil // FindRemoved checks the removed services with this name
-		}
-		return u.checkService(s, r.GetService())
+		return u.checkServiceOrRemoved(s, r.GetService())
 	case *warrenv1.ExplainRequest:
-		ownStack := s.Stack(r.GetRef()) != nil && u.checkStack(r.GetRef()) == nil
-		if ownStack && r.GetObject() == warrenv1.EventObject_EVENT_OBJECT_UNSPECIFIED && u.checkObject(s, r.GetObject(), r.GetRef()) != nil {
-			r.Object = warrenv1.EventObject_EVENT_OBJECT_STACK // an object that the user cannot see has the same name
+		if r.GetObject() == warrenv1.EventObject_EVENT_OBJECT_UNSPECIFIED {
+			r.Object = u.kindOf(s, r.GetRef())
 		}
-		if slices.Contains(ExplainedWhenRemoved, r.GetObject()) && !exists(s, r.GetRef()) {
-			return nil // FindRemoved checks the removed services with this name
+		if r.GetObject() == warrenv1.EventObject_EVENT_OBJECT_SERVICE {
+			return u.checkServiceOrRemoved(s, r.GetRef())
 		}
 		return u.checkObject(s, r.GetObject(), r.GetRef())
 	case *warrenv1.GetTaskRequest:
@@ -118,8 +130,6 @@ func (u StackUser) CheckRequest(s state.Snapshot, message any) error {
 		return u.checkStart(s, r.GetStart())
 	case *warrenv1.ForwardPortRequest:
 		return u.checkStart(s, r.GetStart())
-	case *warrenv1.ListImagesRequest, *warrenv1.GetImageRequest: // see OwnPart; GetImage hides those of other stacks
-		return nil
 	case *warrenv1.ResolveImageRequest: // the handler calls CheckRegistry, unless the image was pushed
 		return nil
 	case *warrenv1.DeleteImageRequest:
@@ -149,6 +159,32 @@ func (u StackUser) checkService(s state.Snapshot, ref string) error {
 		return nil
 	}
 	return u.refuse("and not service %s: no service there has this name", ref)
+}
+
+// checkFilter is for lists that a request can limit to one service. Without a service, the handler
+// applies the caller's scope.
+func (u StackUser) checkFilter(s state.Snapshot, service string) error {
+	if service == "" {
+		return nil
+	}
+	return u.checkService(s, service)
+}
+
+// checkServiceOrRemoved also accepts a name that no service has: the handler then calls FindRemoved,
+// which checks the removed services.
+func (u StackUser) checkServiceOrRemoved(s state.Snapshot, ref string) error {
+	_, err := FindService(s, ref)
+	if refused, is := errors.AsType[*refusal.Error](err); is && refused.Kind == refusal.Missing {
+		return nil
+	}
+	return u.checkService(s, ref)
+}
+
+func (u StackUser) checkVolume(s state.Snapshot, name string) error {
+	if u.has(s.VolumeByName(name).GetSpec()) {
+		return nil
+	}
+	return u.refuse("and not volume %s", name)
 }
 
 func (u StackUser) checkTask(s state.Snapshot, ref string) error {
@@ -182,33 +218,32 @@ func (u StackUser) checkObject(s state.Snapshot, kind warrenv1.EventObject, ref 
 		return u.checkSchedule(s, ref)
 	case warrenv1.EventObject_EVENT_OBJECT_STACK:
 		return u.checkStack(ref)
-	case warrenv1.EventObject_EVENT_OBJECT_UNSPECIFIED:
-		// Explain takes the first of these objects that exists.
-		if _, err := FindService(s, ref); err == nil {
-			return u.checkService(s, ref)
-		}
-		if _, err := FindTask(s, ref); err == nil {
-			return u.checkTask(s, ref)
-		}
-		if _, err := FindNode(s, ref); err != nil && s.Schedule(ref) == nil && s.Stack(ref) != nil {
-			return u.checkStack(ref)
-		} else if err != nil && (s.Schedule(ref) != nil || s.VolumeByName(ref) == nil) {
-			return u.checkSchedule(s, ref)
-		}
+	case warrenv1.EventObject_EVENT_OBJECT_VOLUME:
+		return u.checkVolume(s, ref)
 	}
-	return u.refuse("and may not ask about nodes, managers, volumes and addresses: `warrenctl why stack NAME` shows how they affect a stack")
+	return u.refuse("and may not ask about nodes, managers and addresses: %s; "+
+		"`warrenctl why stack NAME` shows how they affect a stack", needsViewer)
 }
 
-// exists reports whether an object that can be explained has this name or id, or an id that starts so.
-func exists(s state.Snapshot, ref string) bool {
-	_, service := FindService(s, ref)
-	_, task := FindTask(s, ref)
-	_, node := FindNode(s, ref)
-	named := s.Schedule(ref) != nil || s.Stack(ref) != nil || s.VolumeByName(ref) != nil
-	return named || slices.ContainsFunc([]error{service, task, node}, func(err error) bool {
-		var refused *refusal.Error
-		return !errors.As(err, &refused) || refused.Kind != refusal.Missing
-	})
+const needsViewer = "this needs the role viewer for the whole cluster"
+
+// kindOf returns the kind of object that the user means with a name. It searches in the same order as
+// Explain, but skips the objects of other stacks. So the answer does not show whether they exist.
+func (u StackUser) kindOf(s state.Snapshot, ref string) warrenv1.EventObject {
+	for _, kind := range []warrenv1.EventObject{
+		warrenv1.EventObject_EVENT_OBJECT_SERVICE, warrenv1.EventObject_EVENT_OBJECT_TASK,
+		warrenv1.EventObject_EVENT_OBJECT_SCHEDULE, warrenv1.EventObject_EVENT_OBJECT_STACK,
+		warrenv1.EventObject_EVENT_OBJECT_VOLUME,
+	} {
+		removedStack := kind == warrenv1.EventObject_EVENT_OBJECT_STACK && s.Stack(ref) == nil
+		if !removedStack && u.checkObject(s, kind, ref) == nil {
+			return kind
+		}
+	}
+	if _, err := FindNode(s, ref); err == nil {
+		return warrenv1.EventObject_EVENT_OBJECT_NODE
+	}
+	return warrenv1.EventObject_EVENT_OBJECT_SERVICE
 }
 
 // checkStart checks the first message of a stream to a task. The later messages do not name the
@@ -226,27 +261,6 @@ func (u StackUser) checkEntry(s state.Snapshot, ref string) error {
 		return nil
 	}
 	return u.refuse("and not task %s", ref)
-}
-
-// OwnPart removes everything from the answer to a list request that does not belong to the user's
-// stacks.
-func (u StackUser) OwnPart(s state.Snapshot, answer any) {
-	switch a := answer.(type) {
-	case *warrenv1.ListStacksResponse:
-		a.Stacks = slices.DeleteFunc(a.GetStacks(), func(e *warrenv1.StackEntry) bool { return u.checkStack(e.GetStack().GetMeta().GetId()) != nil })
-	case *warrenv1.ListServicesResponse:
-		a.Services = slices.DeleteFunc(a.GetServices(), func(e *warrenv1.ServiceEntry) bool { return !u.has(e.GetService().GetSpec()) })
-	case *warrenv1.ListTasksResponse:
-		a.Tasks = slices.DeleteFunc(a.GetTasks(), func(e *warrenv1.TaskEntry) bool { return !u.has(s.Service(e.GetTask().GetServiceId()).GetSpec()) })
-	case *warrenv1.ListSchedulesResponse:
-		a.Schedules = slices.DeleteFunc(a.GetSchedules(), func(e *warrenv1.Schedule) bool { return !u.has(e.GetSpec()) })
-	case *warrenv1.ListImagesResponse:
-		u.ownImages(s, a)
-	case *warrenv1.GetImageResponse:
-		u.ownImageEntry(s, a.GetEntry())
-	case *warrenv1.ListSecretsResponse:
-		a.Secrets = slices.DeleteFunc(a.GetSecrets(), func(e *warrenv1.SecretEntry) bool { return !u.has(e.GetSecret().GetSpec()) })
-	}
 }
 
 // checkChanges returns an error if a request would change something outside the user's stacks, or

@@ -56,7 +56,7 @@ func TestStackUserSeesAndChangesOnlyOwnStack(t *testing.T) {
 
 	s.AsStackUser(StackDeployer)
 	_, err = Call(s, s.Services.ScaleService, &warrenv1.ScaleServiceRequest{Ref: "shop_web", Replicas: 2})
-	Refused(t, err, connect.CodePermissionDenied, "stack-deployer ci may not call")
+	Refused(t, err, connect.CodePermissionDenied, `stack-deployer ci may not run "warrenctl service scale"`)
 }
 
 func TestStackUserDeploysWithoutReachingOthers(t *testing.T) {

@@ -171,10 +171,17 @@ func TestReadAllOfStackUserCoversOnlyOwnStack(t *testing.T) {
 	if _, body := fromTool(s, http.MethodGet, "/services"); !strings.Contains(body, "shop_tool") || strings.Contains(body, "bank") {
 		t.Errorf("got %s", body)
 	}
-	for _, path := range []string{"/services/bank", "/tasks/far2", "/containers/near1/json", "/services/bank/logs?stdout=1", "/events"} {
+	for _, path := range []string{"/services/bank", "/tasks/far2", "/containers/near1/json", "/services/bank/logs?stdout=1"} {
 		if status, body := fromTool(s, http.MethodGet, path); status != http.StatusForbidden {
 			t.Errorf("GET %s: got %d %s", path, status, body)
 		}
+	}
+	s.Events.Append(&warrenv1.Event{
+		Time: timestamppb.New(time.Now().Add(-time.Minute)), Object: warrenv1.EventObject_EVENT_OBJECT_SERVICE, ObjectName: "bank", Action: "created",
+	})
+	status, body := fromTool(s, http.MethodGet, fmt.Sprintf("/events?since=1&until=%d", time.Now().Unix()-1))
+	if status != http.StatusOK || strings.Contains(body, "bank") {
+		t.Errorf("events: got %d %s", status, body)
 	}
 }
 
@@ -204,7 +211,6 @@ func TestOnlyAdminCanBeNamedRoot(t *testing.T) {
 func TestRefusedDockerStreamsFail(t *testing.T) {
 	own := statetest.Replicated("shop_web", 1, InStack("shop"))
 	s := Serve(t, statetest.Node("n1"), own, statetest.Revision(own), statetest.Task("t1", "shop_web", 1, "n1"))
-	s.AsStackUser(StackOperator)
 	for request, want := range map[string]int{
 		"GET /events":                                   http.StatusForbidden,
 		"GET /containers/t1/stats":                      http.StatusForbidden,
@@ -213,6 +219,11 @@ func TestRefusedDockerStreamsFail(t *testing.T) {
 		"GET /containers/t1/logs?stdout=1&follow=1":     http.StatusNotImplemented, // this API has no service for logs
 		"GET /services/shop_web/logs?stdout=1&follow=1": http.StatusNotImplemented,
 	} {
+		role := StackOperator
+		if want == http.StatusForbidden {
+			role = StackDeployer
+		}
+		s.AsStackUser(role)
 		method, path, _ := strings.Cut(request, " ")
 		if got := s.Docker(method, path, "", nil); got != want {
 			t.Errorf("%s: got %d, want %d", request, got, want)

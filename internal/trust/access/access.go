@@ -49,7 +49,7 @@ func (r Rules) Check(who caller.Caller, procedure string) error {
 	case declared == nil:
 		return refuse(connect.CodePermissionDenied, "the API does not declare who may call %s", procedure)
 	case declared.GetLocal() && (!who.Local || who.Via != ""):
-		return refuse(connect.CodePermissionDenied, "%s can only be called on the daemon's own machine: run warrenctl there as root", procedure)
+		return refuse(connect.CodePermissionDenied, "%s works only on the daemon's own machine: run warrenctl there as root", callName(procedure))
 	case slices.Contains(declared.GetRoles(), who.Role):
 		return nil
 	case slices.Contains(declared.GetRoles(), warrenv1.Role_ROLE_ANONYMOUS):
@@ -61,14 +61,19 @@ func (r Rules) Check(who caller.Caller, procedure string) error {
 	case who.Role == warrenv1.Role_ROLE_ANONYMOUS:
 		return refuse(connect.CodeUnauthenticated, "no certificate: run warrenctl on a manager's machine as root, or with a context from `warrenctl user create`")
 	}
-	needed := list(declared.GetRoles())
-	if pki.IsStackUser(who.Role) && !slices.ContainsFunc(declared.GetRoles(), pki.IsStackUser) {
+	return refuseRole(who, callName(procedure), declared.GetRoles())
+}
+
+// refuseRole returns the error for a caller who has none of the roles that a command needs.
+func refuseRole(who caller.Caller, command string, roles []warrenv1.Role) error {
+	needed := list(roles)
+	if pki.IsStackUser(who.Role) && !slices.ContainsFunc(roles, pki.IsStackUser) {
 		needed += ", for the whole cluster"
 	}
-	if pki.IsUser(who.Role) && slices.Contains(declared.GetRoles(), warrenv1.Role_ROLE_ADMIN) {
-		needed += ": ask " + whoCan(declared.GetRoles(), who.Role)
+	if pki.IsUser(who.Role) && slices.Contains(roles, warrenv1.Role_ROLE_ADMIN) {
+		needed += ": ask " + whoCan(roles, who.Role)
 	}
-	return refuse(connect.CodePermissionDenied, "%s may not call %s: this needs the role %s", who, procedure, needed)
+	return refuse(connect.CodePermissionDenied, "%s may not run %s: this needs the role %s", who, command, needed)
 }
 
 func refuse(code connect.Code, format string, args ...any) error {
@@ -99,7 +104,10 @@ func list(roles []warrenv1.Role) string {
 		}
 		names = append(names, name)
 	}
-	return strings.Join(names, " or ")
+	if last := len(names) - 1; last > 0 {
+		return strings.Join(names[:last], ", ") + " or " + names[last]
+	}
+	return strings.Join(names, "")
 }
 
 // Declared returns the access option of an RPC, or nil if it has none.

@@ -5,38 +5,12 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
-	api "github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
-// commands lists the commands of warrenctl that remedies recommend, by an RPC that needs the same role.
-var commands = map[string][]string{
-	api.ExplainServiceExplainProcedure: {"why", "logs", "service logs", "service ps", "service history", "job logs", "job ps"},
-	api.NodeServiceListNodesProcedure: {
-		"why node", "why volume", "why manager", "node ls", "node describe", "network check", "route ls", "system df", "volume ls",
-	},
-	api.ServiceServiceUpdateServiceProcedure: {
-		"service update", "service abort", "service accept", "service promote", "service resume", "service rollback", "service rm",
-		"service rebalance", "service scale",
-		"job rerun", "job stop", "job rm", "schedule run", "schedule resume", "schedule update", "secret update",
-	},
-	api.VolumeServiceMoveVolumeProcedure: {
-		"volume accept", "volume adopt", "volume backup", "volume mirror", "volume move", "volume restore", "volume rm",
-		"system prune", "registry login",
-	},
-	api.NodeServiceUpdateNodeProcedure: {
-		"node activate", "node drain", "node rm", "node stop-tasks", "node update", "manager rm", "machine add",
-		"cluster update", "cluster join-token", "alert test",
-	},
-}
-
-var (
-	quotedCommand = regexp.MustCompile("`warrenctl ([a-z]+)( [a-z_.0-9-]+)?")
-	declaredRules = sync.OnceValue(NewRules)
-)
+var quotedCommand = regexp.MustCompile("`warrenctl ([a-z]+)( [a-z_.0-9-]+)?")
 
 // WithWhomToAsk returns a remedy for a user with the given role. If the role may not run commands that
 // the remedy quotes, the result ends with who can run them.
@@ -48,10 +22,10 @@ func WithWhomToAsk(role warrenv1.Role, remedy string) string {
 	refused := map[string][]string{} // the commands, by who can run them
 	for _, m := range quotedCommand.FindAllStringSubmatch(remedy, -1) {
 		command := m[1] + m[2]
-		roles := rolesFor(command)
+		roles := RolesFor(command)
 		if roles == nil { // the second word may be the name of an object
 			command = m[1]
-			roles = rolesFor(command)
+			roles = RolesFor(command)
 		}
 		if roles == nil || slices.Contains(roles, role) {
 			continue
@@ -69,16 +43,6 @@ func WithWhomToAsk(role warrenv1.Role, remedy string) string {
 		parts = append(parts, fmt.Sprintf("ask %s to run %s", who, strings.Join(refused[who], " or ")))
 	}
 	return strings.Join(parts, "; ")
-}
-
-// rolesFor returns the roles that may run a command, or nil if the command is unknown.
-func rolesFor(command string) []warrenv1.Role {
-	for procedure, names := range commands {
-		if slices.Contains(names, command) {
-			return declaredRules()[procedure].GetRoles()
-		}
-	}
-	return nil
 }
 
 // whoCan returns whom a user with the role `asker` can ask for something that needs one of the roles.

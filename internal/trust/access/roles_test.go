@@ -35,7 +35,8 @@ func TestAccessRefusalMessages(t *testing.T) {
 		words     string
 	}{
 		{caller.Caller{Role: viewer, Name: "vera"}, warrenv1connect.ServiceServiceListServicesProcedure, 0, ""},
-		{caller.Caller{Role: viewer, Name: "vera"}, warrenv1connect.ServiceServiceCreateServiceProcedure, connect.CodePermissionDenied, "viewer vera may not call"},
+		{caller.Caller{Role: viewer, Name: "vera"}, warrenv1connect.ServiceServiceCreateServiceProcedure, connect.CodePermissionDenied,
+			`viewer vera may not run "warrenctl service create": this needs the role operator or admin: ask an operator`},
 		{caller.Caller{Role: operator, Name: "olga"}, warrenv1connect.UserServiceCreateUserProcedure, connect.CodePermissionDenied, "this needs the role admin"},
 		{caller.Caller{Role: admin, Name: "anna"}, warrenv1connect.ClusterServiceInitClusterProcedure, connect.CodePermissionDenied, "run warrenctl there as root"},
 		{caller.Caller{Role: admin, Name: "root", Local: true}, warrenv1connect.ClusterServiceInitClusterProcedure, 0, ""},
@@ -47,7 +48,7 @@ func TestAccessRefusalMessages(t *testing.T) {
 		{caller.Caller{Role: anonymous, Refused: pki.ErrNotYetValid}, warrenv1connect.NodeServiceListNodesProcedure, connect.CodeUnauthenticated, "NTP"},
 		{caller.Caller{Role: anonymous, Refused: pki.ErrForeign}, warrenv1connect.NodeServiceListNodesProcedure, connect.CodeUnauthenticated, "another cluster"},
 		{caller.Caller{Role: anonymous, Refused: errors.New("user bob is nobody")}, warrenv1connect.NodeServiceListNodesProcedure, connect.CodeUnauthenticated, "join the group warren"},
-		{caller.Caller{}, warrenv1connect.NodeServiceListNodesProcedure, connect.CodePermissionDenied, "may not call"},
+		{caller.Caller{}, warrenv1connect.NodeServiceListNodesProcedure, connect.CodePermissionDenied, "may not run"},
 	} {
 		err := rules.Check(c.who, c.procedure)
 		if c.code == 0 {

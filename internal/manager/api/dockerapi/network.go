@@ -14,6 +14,8 @@ import (
 
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/trust/caller"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -256,6 +258,9 @@ func (n *names) networkName(ref string) (string, error) {
 		}
 	}
 	if n.networksHidden {
+		if at := slices.IndexFunc(n.networks, func(o named[*warrenv1.Network]) bool { return o.id == ref }); at >= 0 {
+			return n.networks[at].name, nil
+		}
 		return strings.ToLower(ref), nil // the change is refused if the stack may not use this network
 	}
 	found, err := find("network", strings.ToLower(ref), n.networks)
@@ -263,13 +268,13 @@ func (n *names) networkName(ref string) (string, error) {
 }
 
 // readNames reads the names and ids of all objects that specs refer to. Users who may only use some
-// stacks cannot list networks: they see the names instead of the ids.
+// stacks see the names of all other networks instead of their ids.
 func (h *Handler) readNames(ctx context.Context) (*names, error) {
-	n := &names{limited: isLimited(ctx)}
+	n := &names{limited: isLimited(ctx), networksHidden: pki.IsStackUser(caller.From(ctx).Role)}
 	networks, err := rpc.All(ctx, h.calls.networks.ListNetworks, func(token string) *warrenv1.ListNetworksRequest {
 		return &warrenv1.ListNetworksRequest{PageToken: token}
 	}, (*warrenv1.ListNetworksResponse).GetNetworks)
-	if n.networksHidden = forbidden(err); err != nil && !n.networksHidden {
+	if err != nil && !forbidden(err) {
 		return nil, err
 	}
 	for _, e := range networks {

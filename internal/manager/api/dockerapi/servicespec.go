@@ -23,7 +23,7 @@ type names struct {
 	networks []named[*warrenv1.Network]
 	secrets  []named[*warrenv1.Secret]
 	configs  []named[*warrenv1.Secret]
-	// networksHidden is set if the caller may not list networks.
+	// networksHidden is set if the caller may not list all networks.
 	networksHidden bool
 	// limited is set if the caller may not see the values in specs: see isLimited.
 	limited bool

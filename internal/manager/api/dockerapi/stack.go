@@ -74,7 +74,8 @@ func (h *Handler) endStack(ctx context.Context, stack string) {
 		return
 	}
 	n, err := h.readNames(ctx)
-	if err != nil || hasPart(n.networks, stack) || hasPart(n.secrets, stack) || hasPart(n.configs, stack) {
+	// Users of a stack may not delete networks, which are then removed with the stack.
+	if err != nil || !n.networksHidden && hasPart(n.networks, stack) || hasPart(n.secrets, stack) || hasPart(n.configs, stack) {
 		return
 	}
 	if _, err := h.calls.stacks.DeleteStack(ctx, &warrenv1.DeleteStackRequest{Name: stack, OnlyEmpty: true}); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/loops/runner"
 	"github.com/cuemby/warren/internal/manager/rules/progress"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/lifecycle"
@@ -171,7 +172,7 @@ func firstUnmet(s state.Snapshot, service *warrenv1.Service) *warrenv1.Reason {
 		}
 		if d.GetCondition() == warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED && progress.FailedFor(s, service, other) {
 			r.Text = reason.Clip(other.GetRollout().GetMessage())
-			return r
+			return within(service, other, r)
 		}
 		met, task, problem := progress.Meets(s, other, d.GetCondition())
 		if met {
@@ -184,9 +185,18 @@ func firstUnmet(s state.Snapshot, service *warrenv1.Service) *warrenv1.Reason {
 		} else if circle := specs.DependencyCircle(service.GetSpec(), d.GetService(), waitingSpec(s)); circle != nil {
 			r.Text = reason.Clip("the services " + strings.Join(circle, ", ") + " wait for each other")
 		}
-		return r
+		return within(service, other, r)
 	}
 	return nil
+}
+
+// within removes the text from the reason why a service of a stack waits for a service outside it. The
+// text can quote the errors of the other service's programs.
+func within(service, other *warrenv1.Service, r *warrenv1.Reason) *warrenv1.Reason {
+	if !scope.MayName(service.GetSpec(), other.GetSpec()) {
+		r.Text = ""
+	}
+	return r
 }
 
 // waitingSpec returns a function that returns the spec of the named service if that service waits

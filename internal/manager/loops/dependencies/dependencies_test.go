@@ -8,6 +8,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/loops/looptest"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -60,6 +61,7 @@ func TestNewServiceWaitsForItsDependencies(t *testing.T) {
 	job := func(s warrenv1.JobState, message string) state.Object {
 		return statetest.Job("db", 2, func(o *warrenv1.Service) { o.Job = &warrenv1.JobRun{Revision: 1, State: s, Message: message} })
 	}
+	inShop := func(s *warrenv1.Service) { s.Spec.Labels = map[string]string{specs.StackLabel: "shop"} }
 	type objects = []state.Object
 	for name, c := range map[string]struct {
 		objects objects
@@ -71,6 +73,7 @@ func TestNewServiceWaitsForItsDependencies(t *testing.T) {
 		"a short program has ended":   {objects{app(needs("db", started)), waits, db(), task(1), task(2, ended(complete))}, ""},
 		"one task does not serve":     {objects{app(needs("db", healthy)), waits, db(), task(1), task(2, statetest.NotServing)}, "waits for service db to be healthy"},
 		"one task is unhealthy":       {objects{app(needs("db", healthy)), waits, db(), task(1), task(2, unhealthy)}, "waits for service db to be healthy: db.2: is unhealthy"},
+		"a task outside the stack":    {objects{app(needs("db", healthy), inShop), waits, db(), task(1), task(2, unhealthy)}, "waits for service db to be healthy"},
 		"all tasks serve":             {objects{app(needs("db", healthy)), waits, db(), task(1), task(2)}, ""},
 		"one program still runs":      {objects{app(needs("db", completed)), waits, db(), task(1), task(2, ended(complete))}, "waits for service db to complete"},
 		"one program has failed":      {objects{app(needs("db", completed)), waits, db(), task(1, ended(complete)), task(2, exits(3))}, "waits for service db to complete: db.2: exit code 3"},

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -33,6 +34,7 @@ type Log struct {
 type entry struct {
 	*warrenv1.Event
 	details *warrenv1.EventDetails
+	stack   string // of the event's object at that time; empty if it belonged to none
 }
 
 // NewLog returns a log without events.
@@ -51,17 +53,27 @@ func (l *Log) Run(ctx context.Context, feed *state.Feed) error {
 		if batch.Reset && batch.Snapshot.Cluster() != nil {
 			l.skip(now)
 		}
-		var events []*warrenv1.Event
+		var entries []entry
 		for _, c := range batch.Changes {
-			events = append(events, withDetails(batch.Snapshot, c, From(batch.Snapshot, c, now))...)
+			for _, e := range withDetails(batch.Snapshot, c, From(batch.Snapshot, c, now)) {
+				entries = append(entries, entry{e, e.GetDetails(), l.stackOf(batch.Snapshot, c, e)})
+			}
 		}
-		l.Append(events...)
+		l.add(entries)
 	}
 }
 
 // Append adds events, oldest first. The log keeps the events, so the caller must not use them
-// afterwards.
+// afterwards. Only callers who see the whole cluster receive them.
 func (l *Log) Append(events ...*warrenv1.Event) {
+	entries := make([]entry, 0, len(events))
+	for _, e := range events {
+		entries = append(entries, entry{Event: e, details: e.GetDetails()})
+	}
+	l.add(entries)
+}
+
+func (l *Log) add(events []entry) {
 	if len(events) == 0 {
 		return
 	}
@@ -70,9 +82,8 @@ func (l *Log) Append(events ...*warrenv1.Event) {
 	if first := events[0].GetTime().AsTime(); first.Before(l.gap) {
 		l.gap = first // events that are replayed after a start are older than the start
 	}
-	for _, e := range events {
-		added := entry{e, e.GetDetails()}
-		e.Details = nil
+	for _, added := range events {
+		added.Details = nil
 		if len(l.ring) < capacity {
 			l.ring = append(l.ring, added)
 		} else {
@@ -139,6 +150,8 @@ func (l *Log) Remembered() []*warrenv1.Event {
 type Reader struct {
 	// Details makes Take return the events with their details.
 	Details bool
+	// Scope makes Take skip the events about objects outside it.
+	Scope scope.Scope
 
 	log  *Log
 	next uint64
@@ -158,6 +171,9 @@ func (r *Reader) Take(limit int) ([]*warrenv1.Event, error) {
 	var events []*warrenv1.Event
 	for ; r.next < r.log.next && len(events) < limit; r.next++ {
 		e := r.log.ring[r.next%capacity]
+		if !r.Scope.HasStack(e.stack) {
+			continue
+		}
 		if r.Details {
 			e.Event = proto.CloneOf(e.Event)
 			e.Event.Details = e.details

@@ -438,6 +438,21 @@ func TestExplainServiceThatWaitsForAnother(t *testing.T) {
 	}
 }
 
+func TestExplainDoesNotDiagnoseDependencyOutsideStack(t *testing.T) {
+	service := web(1)
+	service.Spec.Labels = map[string]string{specs.StackLabel: "shop"}
+	waiting := task(1, waits("text"), because(&warrenv1.Reason{
+		Code:    warrenv1.ReasonCode_REASON_CODE_WAITS_FOR_SERVICE,
+		Details: &warrenv1.Reason_Dependency{Dependency: &warrenv1.DependencyReason{Service: "db"}},
+	}))
+	s := snapshot(t, service, node("n1"), waiting, statetest.Replicated("db", 1),
+		statetest.Task("d", "db", 1, "n1", ended(failed, "exit code 1", "no such table")))
+	remedy := explain.Service(s, s.Service("web"), nil, now).GetCauses()[0].GetRemedy()
+	if !strings.HasPrefix(remedy, "ask the people who run db") {
+		t.Errorf("got %q", remedy)
+	}
+}
+
 // A remedy mentions only what is possible for the service. For example, it mentions no rollback if
 // there is no earlier revision.
 func TestExplainOffersOnlyPossibleRemedies(t *testing.T) {

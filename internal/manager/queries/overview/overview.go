@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -43,7 +44,8 @@ func (h *Handler) WatchOverview(ctx context.Context, _ *warrenv1.WatchOverviewRe
 		if err != nil {
 			return err
 		}
-		for _, res := range changes(sent, v.summaries) {
+		next := v.within(scope.Of(ctx, v.snapshot))
+		for _, res := range changes(sent, next) {
 			res.Now = timestamppb.Now()
 			if res.GetReset_() {
 				res.Role, res.Cluster = caller.From(ctx).Role, v.snapshot.Cluster().GetSpec().GetName()
@@ -52,7 +54,7 @@ func (h *Handler) WatchOverview(ctx context.Context, _ *warrenv1.WatchOverviewRe
 				return err
 			}
 		}
-		sent = v.summaries
+		sent = next
 		var expired <-chan time.Time
 		if !v.expires.IsZero() {
 			expired = time.After(time.Until(v.expires))

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/manager/rules/condition"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/times"
@@ -38,6 +39,32 @@ type view struct {
 	at        time.Time // when the snapshot was taken
 	expires   time.Time // when a condition can change by itself; zero if none can
 	pauseEnds time.Time // the earliest time for the next view
+}
+
+// within returns the summaries that a caller sees. Users of a stack see no nodes, managers and addresses:
+// their conditions name the services of all stacks.
+func (v *view) within(seen scope.Scope) map[string]summary {
+	if !seen.Limited {
+		return v.summaries
+	}
+	part := map[string]summary{}
+	for id, object := range v.summaries {
+		stack := ""
+		switch o := object.(type) {
+		case *warrenv1.ServiceSummary:
+			stack = o.GetStack()
+		case *warrenv1.TaskSummary:
+			stack = scope.StackOf(v.snapshot.Service(o.GetServiceId()).GetSpec())
+		case *warrenv1.StackSummary:
+			stack = o.GetName()
+		case *warrenv1.VolumeSummary:
+			stack = scope.StackOf(v.snapshot.VolumeByName(o.GetName()).GetSpec())
+		}
+		if seen.HasStack(stack) {
+			part[id] = object
+		}
+	}
+	return part
 }
 
 // current returns a view that contains all changes before the call.

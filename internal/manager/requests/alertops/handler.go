@@ -12,6 +12,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/secretops"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/manager/workers/notifier"
@@ -31,9 +32,30 @@ type Handler struct {
 var _ warrenv1connect.AlertServiceHandler = (*Handler)(nil)
 
 // ListAlerts implements warrenv1connect.AlertServiceHandler.
-func (h *Handler) ListAlerts(context.Context, *warrenv1.ListAlertsRequest) (*warrenv1.ListAlertsResponse, error) {
+func (h *Handler) ListAlerts(ctx context.Context, _ *warrenv1.ListAlertsRequest) (*warrenv1.ListAlertsResponse, error) {
 	s := h.Store.Snapshot()
-	return &warrenv1.ListAlertsResponse{Alerts: alerts.List(s, time.Now()), Receivers: clusterspec.ReceiverEntries(s.Cluster())}, nil
+	list, seen := alerts.List(s, time.Now()), scope.Of(ctx, s)
+	if !seen.Limited {
+		return &warrenv1.ListAlertsResponse{Alerts: list, Receivers: clusterspec.ReceiverEntries(s.Cluster())}, nil
+	}
+	list = slices.DeleteFunc(list, func(a *warrenv1.Alert) bool { return !seen.HasStack(stackOf(s, a)) })
+	for _, a := range list {
+		a.Pending = nil // the receivers belong to the cluster
+	}
+	return &warrenv1.ListAlertsResponse{Alerts: list}, nil
+}
+
+// stackOf returns the stack of the object that an alert is about, or "".
+func stackOf(s state.Snapshot, a *warrenv1.Alert) string {
+	switch id := a.GetObjectId(); a.GetObject() {
+	case warrenv1.EventObject_EVENT_OBJECT_SERVICE:
+		return scope.StackOf(s.Service(id).GetSpec())
+	case warrenv1.EventObject_EVENT_OBJECT_SCHEDULE:
+		return scope.StackOf(s.Schedule(id).GetSpec())
+	case warrenv1.EventObject_EVENT_OBJECT_VOLUME:
+		return scope.StackOf(s.Volume(id).GetSpec())
+	}
+	return ""
 }
 
 // CreateAlertReceiver implements warrenv1connect.AlertServiceHandler.

@@ -8,6 +8,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/dispatch/imagecopies"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/trust/caller"
@@ -16,7 +17,7 @@ import (
 )
 
 // ListImages implements warrenv1connect.ImageServiceHandler.
-func (h *Handler) ListImages(_ context.Context, req *warrenv1.ListImagesRequest) (*warrenv1.ListImagesResponse, error) {
+func (h *Handler) ListImages(ctx context.Context, req *warrenv1.ListImagesRequest) (*warrenv1.ListImagesResponse, error) {
 	after, err := requests.ParseToken(req.GetPageToken(), 1)
 	if err != nil {
 		return nil, err
@@ -30,10 +31,16 @@ func (h *Handler) ListImages(_ context.Context, req *warrenv1.ListImagesRequest)
 		}
 		images = s.ImagesIn(repository)
 	}
-	entryOf := h.entries(s)
-	res := &warrenv1.ListImagesResponse{UsedBytes: usedSpace(s), LimitBytes: spaceLimit(s), Stacks: stackSpaces(s)}
+	entryOf, seen, user := h.entries(ctx, s), scope.Of(ctx, s), requests.StackUserOf(s, caller.From(ctx))
+	res := &warrenv1.ListImagesResponse{UsedBytes: usedSpace(s), LimitBytes: spaceLimit(s), Stacks: stackSpaces(s, seen)}
+	if seen.Limited {
+		res.UsedBytes = 0
+		for _, space := range res.GetStacks() {
+			res.UsedBytes += space.GetUsedBytes()
+		}
+	}
 	for image := range images {
-		if after != nil && image.GetMeta().GetId() <= after[0] {
+		if after != nil && image.GetMeta().GetId() <= after[0] || seen.Limited && !user.OwnsImage(image) {
 			continue
 		}
 		if len(res.Images) == size {
@@ -52,7 +59,7 @@ func (h *Handler) GetImage(ctx context.Context, req *warrenv1.GetImageRequest) (
 	if image == nil || !visible(ctx, s, image) {
 		return nil, notPushed(req.GetName())
 	}
-	return &warrenv1.GetImageResponse{Entry: h.entries(s)(image)}, nil
+	return &warrenv1.GetImageResponse{Entry: h.entries(ctx, s)(image)}, nil
 }
 
 // visible reports whether the caller may know that a pushed image exists.
@@ -65,13 +72,17 @@ func notPushed(name string) error {
 	return refusal.NotFound("no pushed image has the name %q: list them with `warrenctl image ls`", name)
 }
 
-// entries returns a function that returns an image with its users and nodes.
-func (h *Handler) entries(s state.Snapshot) func(*warrenv1.Image) *warrenv1.ImageEntry {
+// entries returns a function that returns an image with its users and nodes, as the caller sees it.
+func (h *Handler) entries(ctx context.Context, s state.Snapshot) func(*warrenv1.Image) *warrenv1.ImageEntry {
 	users, nodes := usersOf(s), h.nodesWith(s)
 	return func(image *warrenv1.Image) *warrenv1.ImageEntry {
-		return &warrenv1.ImageEntry{
+		e := &warrenv1.ImageEntry{
 			Image: image, Services: users.services.of(s, image), Schedules: users.schedules.of(s, image), Nodes: nodes[image.GetDigest()],
 		}
+		if who := caller.From(ctx); pki.IsStackUser(who.Role) {
+			requests.StackUserOf(s, who).OwnImageEntry(s, e)
+		}
+		return e
 	}
 }
 

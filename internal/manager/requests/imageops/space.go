@@ -8,6 +8,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -77,7 +78,8 @@ func checkSpace(s state.Snapshot, t *state.Transaction, stack string) error {
 }
 
 // stackSpaces returns the image space of the stacks with large files, or whose users have pushed images.
-func stackSpaces(s state.Snapshot) (spaces []*warrenv1.StackImageSpace) {
+// Users of stacks get their own stacks instead.
+func stackSpaces(s state.Snapshot, seen scope.Scope) (spaces []*warrenv1.StackImageSpace) {
 	stacks := map[string]bool{}
 	for image := range s.Images() {
 		stacks[image.GetStack()] = true
@@ -86,7 +88,11 @@ func stackSpaces(s state.Snapshot) (spaces []*warrenv1.StackImageSpace) {
 		stacks[image.GetStack()] = true
 	}
 	delete(stacks, "")
-	for _, stack := range slices.Sorted(maps.Keys(stacks)) {
+	names := maps.Keys(stacks)
+	if seen.Limited {
+		names = slices.Values(seen.Stacks)
+	}
+	for _, stack := range slices.Sorted(names) {
 		spaces = append(spaces, &warrenv1.StackImageSpace{
 			Stack: stack, UsedBytes: requests.StackImageSpace(s, stack), LimitBytes: stackLimit(s, stack),
 		})

@@ -8,6 +8,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/reach"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/reason"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -47,14 +48,17 @@ func create(s state.Snapshot, t *state.Transaction, _ requests.Call, req *warren
 }
 
 // ListNetworks implements warrenv1connect.NetworkServiceHandler.
-func (h *Handler) ListNetworks(_ context.Context, req *warrenv1.ListNetworksRequest) (*warrenv1.ListNetworksResponse, error) {
+func (h *Handler) ListNetworks(ctx context.Context, req *warrenv1.ListNetworksRequest) (*warrenv1.ListNetworksResponse, error) {
 	after, err := requests.ParseToken(req.GetPageToken(), 1)
 	if err != nil {
 		return nil, err
 	}
 	s, size := h.Store.Snapshot(), requests.PageSize(req.GetPageSize())
-	on := map[string]uint32{}
+	on, seen := map[string]uint32{}, scope.Of(ctx, s)
 	for service := range s.Services() {
+		if !seen.Has(service.GetSpec()) {
+			continue
+		}
 		for name := range specs.Networks(service.GetSpec()) {
 			on[name]++
 		}
@@ -62,7 +66,7 @@ func (h *Handler) ListNetworks(_ context.Context, req *warrenv1.ListNetworksRequ
 	res := &warrenv1.ListNetworksResponse{}
 	for n := range admission.Networks(s) {
 		name := n.GetSpec().GetName()
-		if after != nil && name <= after[0] {
+		if after != nil && name <= after[0] || !seen.Has(n.GetSpec()) {
 			continue
 		}
 		if len(res.Networks) == size {
@@ -75,13 +79,13 @@ func (h *Handler) ListNetworks(_ context.Context, req *warrenv1.ListNetworksRequ
 }
 
 // GetNetwork implements warrenv1connect.NetworkServiceHandler.
-func (h *Handler) GetNetwork(_ context.Context, req *warrenv1.GetNetworkRequest) (*warrenv1.GetNetworkResponse, error) {
+func (h *Handler) GetNetwork(ctx context.Context, req *warrenv1.GetNetworkRequest) (*warrenv1.GetNetworkResponse, error) {
 	s := h.Store.Snapshot()
 	n, err := requests.FindNetwork(s, req.GetRef())
 	if err != nil {
 		return nil, err
 	}
-	services := requests.ServicesOn(s, n.GetSpec().GetName())
+	services := scope.Of(ctx, s).Services(s, requests.ServicesOn(s, n.GetSpec().GetName()))
 	return &warrenv1.GetNetworkResponse{Entry: &warrenv1.NetworkEntry{
 		Network: n, Services: services, ServiceCount: uint32(len(services)),
 	}}, nil

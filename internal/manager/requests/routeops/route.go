@@ -14,6 +14,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/condition"
 	"github.com/cuemby/warren/internal/manager/rules/netconfig"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -45,7 +46,8 @@ var _ warrenv1connect.RouteServiceHandler = (*Handler)(nil)
 // ListRoutes implements warrenv1connect.RouteServiceHandler.
 func (h *Handler) ListRoutes(ctx context.Context, req *warrenv1.ListRoutesRequest) (*warrenv1.ListRoutesResponse, error) {
 	s := h.Store.Snapshot()
-	services := slices.Collect(s.Services())
+	seen := scope.Of(ctx, s)
+	services := slices.DeleteFunc(slices.Collect(s.Services()), func(o *warrenv1.Service) bool { return !seen.Has(o.GetSpec()) })
 	if ref := req.GetService(); ref != "" {
 		service, err := requests.FindService(s, ref)
 		if err != nil {
@@ -60,7 +62,7 @@ func (h *Handler) ListRoutes(ctx context.Context, req *warrenv1.ListRoutesReques
 		}
 	}
 	slices.Sort(res.Nodes)
-	problem := admission.IngressProblem(s)
+	problem := ingressProblem(s, seen)
 	if problem != "" {
 		res.Notices = append(res.Notices, problem)
 		problem = noRequests
@@ -69,7 +71,7 @@ func (h *Handler) ListRoutes(ctx context.Context, req *warrenv1.ListRoutesReques
 	if err != nil {
 		res.Notices = append(res.Notices, "the state of the certificates is unknown: "+err.Error())
 	}
-	if notice := admission.IngressNotice(s); notice != "" && problem == "" {
+	if notice := admission.IngressNotice(s); notice != "" && problem == "" && !seen.Limited {
 		res.Notices = append(res.Notices, notice)
 	}
 	judge := condition.New(s, time.Now())
@@ -88,7 +90,7 @@ func (h *Handler) ListRoutes(ctx context.Context, req *warrenv1.ListRoutesReques
 			res.Routes = append(res.Routes, entry)
 		}
 	}
-	if dashboard := netconfig.Dashboard(s); dashboard != nil && req.GetService() == "" {
+	if dashboard := netconfig.Dashboard(s); dashboard != nil && req.GetService() == "" && !seen.Limited {
 		entry := &warrenv1.RouteEntry{
 			Route: dashboard.GetRoutes()[0], ServiceName: dashboard.GetServiceName(), Serving: uint32(len(dashboard.GetGroups()[0].GetTasks())), //nolint:gosec // at most seven managers
 		}

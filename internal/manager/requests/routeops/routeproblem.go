@@ -10,6 +10,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/netconfig"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/reason"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -20,13 +21,23 @@ import (
 // response contains the reason and the remedy once for all of them.
 const noRequests = "no node receives web requests"
 
+// ingressProblem returns why no node receives web requests, with a remedy, or "". Users of a stack do
+// not get the cause, which can be a service of another stack.
+func ingressProblem(s state.Snapshot, seen scope.Scope) string {
+	problem := admission.IngressProblem(s)
+	if problem != "" && seen.Limited {
+		return noRequests + `: ask an admin, to whom "route ls" shows the cause`
+	}
+	return problem
+}
+
 // Causes returns why the routes of a service do not answer, or why their certificates cannot be
 // renewed. It does not contain problems of tasks, which have their own causes.
 func (h *Handler) Causes(ctx context.Context, s state.Snapshot, service *warrenv1.Service) []*warrenv1.Cause {
 	if len(service.GetSpec().GetRoutes()) == 0 {
 		return nil
 	}
-	if problem := admission.IngressProblem(s); problem != "" {
+	if problem := ingressProblem(s, scope.Of(ctx, s)); problem != "" {
 		problem, remedy, _ := strings.Cut(problem, ": ")
 		return []*warrenv1.Cause{{Message: problem, Remedy: remedy}}
 	}

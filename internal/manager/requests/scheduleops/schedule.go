@@ -14,6 +14,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/cron"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -105,15 +106,15 @@ func withNextRun(schedule *warrenv1.Schedule) *warrenv1.Schedule {
 }
 
 // ListSchedules implements warrenv1connect.ScheduleServiceHandler.
-func (h *Handler) ListSchedules(_ context.Context, req *warrenv1.ListSchedulesRequest) (*warrenv1.ListSchedulesResponse, error) {
+func (h *Handler) ListSchedules(ctx context.Context, req *warrenv1.ListSchedulesRequest) (*warrenv1.ListSchedulesResponse, error) {
 	after, err := requests.ParseToken(req.GetPageToken(), 1)
 	if err != nil {
 		return nil, err
 	}
-	size := requests.PageSize(req.GetPageSize())
-	res := &warrenv1.ListSchedulesResponse{}
-	for schedule := range h.Store.Snapshot().Schedules() {
-		if after != nil && schedule.GetMeta().GetId() <= after[0] {
+	s, size := h.Store.Snapshot(), requests.PageSize(req.GetPageSize())
+	res, seen := &warrenv1.ListSchedulesResponse{}, scope.Of(ctx, s)
+	for schedule := range s.Schedules() {
+		if after != nil && schedule.GetMeta().GetId() <= after[0] || !seen.Has(schedule.GetSpec()) {
 			continue
 		}
 		if len(res.Schedules) == size {

@@ -17,6 +17,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/serviceops"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/model/clusterspec"
@@ -302,7 +303,7 @@ func ReplaceVersions(ctx context.Context, s state.Snapshot, t *state.Transaction
 }
 
 // ListSecrets implements warrenv1connect.SecretServiceHandler.
-func (h *Handler) ListSecrets(_ context.Context, req *warrenv1.ListSecretsRequest) (*warrenv1.ListSecretsResponse, error) {
+func (h *Handler) ListSecrets(ctx context.Context, req *warrenv1.ListSecretsRequest) (*warrenv1.ListSecretsResponse, error) {
 	if err := refuseHidden(req.GetKind()); err != nil {
 		return nil, err
 	}
@@ -311,8 +312,11 @@ func (h *Handler) ListSecrets(_ context.Context, req *warrenv1.ListSecretsReques
 		return nil, err
 	}
 	s, size := h.Store.Snapshot(), requests.PageSize(req.GetPageSize())
-	using := map[string]uint32{}
+	using, seen := map[string]uint32{}, scope.Of(ctx, s)
 	for service := range s.Services() {
+		if !seen.Has(service.GetSpec()) {
+			continue
+		}
 		counted := map[string]bool{}
 		for _, u := range service.GetSpec().GetTask().GetContainer().GetSecrets() {
 			counted[requests.SecretIDOf(u)] = true
@@ -326,7 +330,7 @@ func (h *Handler) ListSecrets(_ context.Context, req *warrenv1.ListSecretsReques
 	}
 	res := &warrenv1.ListSecretsResponse{}
 	for secret := range s.Secrets(req.GetKind()) {
-		if after != nil && secret.GetSpec().GetName() <= after[0] {
+		if after != nil && secret.GetSpec().GetName() <= after[0] || !seen.Has(secret.GetSpec()) {
 			continue
 		}
 		if len(res.Secrets) == size {
@@ -339,13 +343,13 @@ func (h *Handler) ListSecrets(_ context.Context, req *warrenv1.ListSecretsReques
 }
 
 // GetSecret implements warrenv1connect.SecretServiceHandler.
-func (h *Handler) GetSecret(_ context.Context, req *warrenv1.GetSecretRequest) (*warrenv1.GetSecretResponse, error) {
+func (h *Handler) GetSecret(ctx context.Context, req *warrenv1.GetSecretRequest) (*warrenv1.GetSecretResponse, error) {
 	s := h.Store.Snapshot()
 	secret, err := findSecret(s, req.GetKind(), req.GetName())
 	if err != nil {
 		return nil, err
 	}
-	services := requests.ServicesUsing(s, secret.GetMeta().GetId())
+	services := scope.Of(ctx, s).Services(s, requests.ServicesUsing(s, secret.GetMeta().GetId()))
 	return &warrenv1.GetSecretResponse{Entry: &warrenv1.SecretEntry{
 		Secret: secret, Services: services, ServiceCount: uint32(len(services)),
 	}}, nil

@@ -16,6 +16,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/condition"
 	"github.com/cuemby/warren/internal/manager/rules/progress"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/model/reason"
@@ -74,19 +75,19 @@ func setImagePlatforms(t *state.Transaction, r *warrenv1.Revision, platforms []s
 }
 
 // ListServices implements warrenv1connect.ServiceServiceHandler.
-func (h *Handler) ListServices(_ context.Context, req *warrenv1.ListServicesRequest) (*warrenv1.ListServicesResponse, error) {
+func (h *Handler) ListServices(ctx context.Context, req *warrenv1.ListServicesRequest) (*warrenv1.ListServicesResponse, error) {
 	after, err := requests.ParseToken(req.GetPageToken(), 1)
 	if err != nil {
 		return nil, err
 	}
 	s, size := h.Store.Snapshot(), requests.PageSize(req.GetPageSize())
 	res, judge := &warrenv1.ListServicesResponse{}, condition.New(s, time.Now())
-	last := ""
+	last, seen := "", scope.Of(ctx, s)
 	if after != nil {
 		last = after[0]
 	}
 	for service := range s.ServicesFrom(last) {
-		if after != nil && service.GetSpec().GetName() == last {
+		if after != nil && service.GetSpec().GetName() == last || !seen.Has(service.GetSpec()) {
 			continue
 		}
 		if len(res.Services) == size {

@@ -14,6 +14,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/condition"
 	"github.com/cuemby/warren/internal/manager/rules/progress"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -75,13 +76,13 @@ func stackVolumes(s state.Snapshot, stack string) (names []string) {
 }
 
 // ListStacks implements warrenv1connect.StackServiceHandler.
-func (h *Handler) ListStacks(_ context.Context, req *warrenv1.ListStacksRequest) (*warrenv1.ListStacksResponse, error) {
+func (h *Handler) ListStacks(ctx context.Context, req *warrenv1.ListStacksRequest) (*warrenv1.ListStacksResponse, error) {
 	after, err := requests.ParseToken(req.GetPageToken(), 1)
 	if err != nil {
 		return nil, err
 	}
 	s, size := h.Store.Snapshot(), requests.PageSize(req.GetPageSize())
-	entries := map[string]*warrenv1.StackEntry{}
+	entries, seen := map[string]*warrenv1.StackEntry{}, scope.Of(ctx, s)
 	for service := range s.Services() {
 		name := service.GetSpec().GetLabels()[specs.StackLabel]
 		if s.Stack(name) == nil || requests.IsPastRun(service) {
@@ -98,7 +99,7 @@ func (h *Handler) ListStacks(_ context.Context, req *warrenv1.ListStacksRequest)
 	res, judge := &warrenv1.ListStacksResponse{}, condition.New(s, time.Now())
 	for stack := range s.Stacks() {
 		name := stack.GetMeta().GetId()
-		if after != nil && name <= after[0] {
+		if after != nil && name <= after[0] || !seen.HasStack(name) {
 			continue
 		}
 		if len(res.Stacks) == size {

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/rules/netconfig"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/lifecycle"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -25,7 +27,10 @@ const (
 
 // WatchUsage implements warrenv1connect.SystemServiceHandler.
 func (h *Handler) WatchUsage(ctx context.Context, req *warrenv1.WatchUsageRequest, stream warrenv1connect.SystemServiceWatchUsageServerStream) error {
-	w := &usageWatch{service: h, req: req, told: make(chan *warrenv1.WatchUsageResponse), watched: map[string]context.CancelFunc{}}
+	w := &usageWatch{
+		service: h, req: req, seen: scope.Of(ctx, h.Store.Snapshot()),
+		told: make(chan *warrenv1.WatchUsageResponse), watched: map[string]context.CancelFunc{},
+	}
 	nodes, err := w.nodesToWatch(h.Store.Snapshot())
 	if err != nil {
 		return err
@@ -64,6 +69,7 @@ func (h *Handler) WatchUsage(ctx context.Context, req *warrenv1.WatchUsageReques
 type usageWatch struct {
 	service  *Handler
 	req      *warrenv1.WatchUsageRequest
+	seen     scope.Scope
 	told     chan *warrenv1.WatchUsageResponse
 	watching sync.WaitGroup
 	// watched contains the nodes that are watched. The function that belongs to a node ends the
@@ -84,15 +90,12 @@ func (w *usageWatch) nodesToWatch(s state.Snapshot) (map[string]*warrenv1.Node, 
 			return nil, err
 		}
 		only = map[string]bool{}
-		for task := range s.TasksByService(service.GetMeta().GetId()) {
-			// The nodes of ended tasks still have a part of the service's last hour.
-			if w.req.GetByService() || !lifecycle.Ended(task.GetStatus().GetState()) {
-				only[task.GetNodeId()] = true
-			}
-		}
-		if w.req.GetByService() && len(service.GetSpec().GetRoutes()) > 0 {
-			for node := range netconfig.IngressNodes(s) {
-				only[node.GetMeta().GetId()] = true
+		w.addNodesOf(only, s, service)
+	} else if w.seen.Limited {
+		only = map[string]bool{}
+		for service := range s.Services() {
+			if w.seen.Has(service.GetSpec()) {
+				w.addNodesOf(only, s, service)
 			}
 		}
 	}
@@ -103,6 +106,39 @@ func (w *usageWatch) nodesToWatch(s state.Snapshot) (map[string]*warrenv1.Node, 
 		}
 	}
 	return wanted, nil
+}
+
+// addNodesOf adds the ids of the nodes that measure a part of a service.
+func (w *usageWatch) addNodesOf(nodes map[string]bool, s state.Snapshot, service *warrenv1.Service) {
+	for task := range s.TasksByService(service.GetMeta().GetId()) {
+		// The nodes of ended tasks still have a part of the service's last hour.
+		if w.req.GetByService() || !lifecycle.Ended(task.GetStatus().GetState()) {
+			nodes[task.GetNodeId()] = true
+		}
+	}
+	if w.req.GetByService() && len(service.GetSpec().GetRoutes()) > 0 {
+		for node := range netconfig.IngressNodes(s) {
+			nodes[node.GetMeta().GetId()] = true
+		}
+	}
+}
+
+// seenPart returns the part of a sample that the caller sees. Users of a stack get their own tasks and
+// services, and the size of the machine. Its load would show what other stacks do.
+func (w *usageWatch) seenPart(s state.Snapshot, u *warrenv1.NodeUsage) *warrenv1.NodeUsage {
+	if !w.seen.Limited || u == nil {
+		return u
+	}
+	hidden := func(service string) bool { return !w.seen.Has(s.Service(service).GetSpec()) }
+	part := &warrenv1.NodeUsage{
+		At: u.GetAt(), TotalNanoCpus: u.GetTotalNanoCpus(), TotalMemoryBytes: u.GetTotalMemoryBytes(),
+		Tasks:    slices.DeleteFunc(u.GetTasks(), func(t *warrenv1.TaskUsage) bool { return hidden(t.GetServiceId()) }),
+		Services: slices.DeleteFunc(u.GetServices(), func(o *warrenv1.ServiceUsage) bool { return hidden(o.GetServiceId()) }),
+	}
+	for _, earlier := range u.GetHistory() {
+		part.History = append(part.History, w.seenPart(s, earlier))
+	}
+	return part
 }
 
 // follow starts watching the given nodes that are not watched yet. It stops watching all other
@@ -186,7 +222,7 @@ func (w *usageWatch) listen(ctx context.Context, node *warrenv1.Node, heard func
 			return err.Error()
 		}
 		heard()
-		w.send(ctx, node, &warrenv1.WatchUsageResponse{Usage: m.GetUsage()})
+		w.send(ctx, node, &warrenv1.WatchUsageResponse{Usage: w.seenPart(w.service.Store.Snapshot(), m.GetUsage())})
 	}
 }
 

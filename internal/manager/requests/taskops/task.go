@@ -10,6 +10,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/rules/netconfig"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -22,13 +23,13 @@ type Handler struct{ Store *state.Store }
 var _ warrenv1connect.TaskServiceHandler = (*Handler)(nil)
 
 // ListTasks implements warrenv1connect.TaskServiceHandler.
-func (h *Handler) ListTasks(_ context.Context, req *warrenv1.ListTasksRequest) (*warrenv1.ListTasksResponse, error) {
+func (h *Handler) ListTasks(ctx context.Context, req *warrenv1.ListTasksRequest) (*warrenv1.ListTasksResponse, error) {
 	after, err := parsePlace(req.GetPageToken())
 	if err != nil {
 		return nil, err
 	}
 	s, size := h.Store.Snapshot(), requests.PageSize(req.GetPageSize())
-	tasks, err := selectTasks(s, req)
+	tasks, err := selectTasks(s, scope.Of(ctx, s), req)
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +47,7 @@ func (h *Handler) ListTasks(_ context.Context, req *warrenv1.ListTasksRequest) (
 
 // selectTasks iterates over the tasks that match a request. The tasks of one slot come directly one
 // after the other. If the request names no node, the slots of each service are in order.
-func selectTasks(s state.Snapshot, req *warrenv1.ListTasksRequest) (iter.Seq[*warrenv1.Task], error) {
+func selectTasks(s state.Snapshot, seen scope.Scope, req *warrenv1.ListTasksRequest) (iter.Seq[*warrenv1.Task], error) {
 	var filters []func(*warrenv1.Task) bool
 	tasks := tasksInServiceOrder(s)
 	if ref := req.GetService(); ref != "" {
@@ -66,6 +67,9 @@ func selectTasks(s state.Snapshot, req *warrenv1.ListTasksRequest) (iter.Seq[*wa
 		} else {
 			filters = append(filters, func(t *warrenv1.Task) bool { return t.GetNodeId() == node.GetMeta().GetId() })
 		}
+	}
+	if seen.Limited {
+		filters = append(filters, func(t *warrenv1.Task) bool { return seen.Has(s.Service(t.GetServiceId()).GetSpec()) })
 	}
 	if req.GetRunningOnly() {
 		filters = append(filters, func(t *warrenv1.Task) bool {

@@ -18,6 +18,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/mirroring"
 	"github.com/cuemby/warren/internal/manager/rules/reach"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/lifecycle"
@@ -106,18 +107,18 @@ func (h *Handler) ListVolumes(ctx context.Context, req *warrenv1.ListVolumesRequ
 		return nil, err
 	}
 	s, size := h.Store.Snapshot(), requests.PageSize(req.GetPageSize())
-	res, judge := &warrenv1.ListVolumesResponse{}, condition.New(s, time.Now())
+	res, judge, seen := &warrenv1.ListVolumesResponse{}, condition.New(s, time.Now()), scope.Of(ctx, s)
 	for volume := range s.Volumes() {
-		if after != nil && volume.GetSpec().GetName() <= after[0] {
+		if after != nil && volume.GetSpec().GetName() <= after[0] || !seen.Has(volume.GetSpec()) {
 			continue
 		}
 		if len(res.Volumes) == size {
 			res.NextPageToken = requests.Cursor{res.Volumes[size-1].GetVolume().GetSpec().GetName()}.Token()
 			break
 		}
-		res.Volumes = append(res.Volumes, h.volumeEntry(judge, volume))
+		res.Volumes = append(res.Volumes, withUsersIn(s, seen, h.volumeEntry(judge, volume)))
 	}
-	if res.GetNextPageToken() == "" {
+	if res.GetNextPageToken() == "" && !seen.Limited { // only nodes vouch for the labels of unknown volumes
 		res.Unknown = h.unknownEntries(s)
 	}
 	if req.GetSizes() {
@@ -136,7 +137,7 @@ func (h *Handler) GetVolume(ctx context.Context, req *warrenv1.GetVolumeRequest)
 		}
 		return nil, err
 	}
-	entry := h.volumeEntry(condition.New(s, time.Now()), volume)
+	entry := withUsersIn(s, scope.Of(ctx, s), h.volumeEntry(condition.New(s, time.Now()), volume))
 	h.measure(ctx, s, []*warrenv1.VolumeEntry{entry})
 	return &warrenv1.GetVolumeResponse{Entry: entry}, nil
 }
@@ -171,6 +172,22 @@ func (h *Handler) volumeEntry(j condition.Judge, volume *warrenv1.Volume) *warre
 	slices.SortStableFunc(e.Copies, func(a, b *warrenv1.VolumeCopyEntry) int { return cmp.Compare(a.GetHostname(), b.GetHostname()) })
 	for service := range requests.VolumeUsers(s, volume.GetSpec().GetName()) {
 		e.Services = append(e.Services, service.GetSpec().GetName())
+	}
+	return e
+}
+
+// withUsersIn removes from an entry the services and slots that the caller does not see.
+func withUsersIn(s state.Snapshot, seen scope.Scope, e *warrenv1.VolumeEntry) *warrenv1.VolumeEntry {
+	if !seen.Limited {
+		return e
+	}
+	e.Services = seen.Services(s, e.GetServices())
+	for _, c := range e.GetCopies() {
+		c.Copy = proto.CloneOf(c.GetCopy())
+		c.Copy.Slots = slices.DeleteFunc(c.Copy.Slots, func(slot string) bool {
+			service, _, _ := strings.Cut(slot, ".")
+			return !slices.Contains(e.GetServices(), service)
+		})
 	}
 	return e
 }

@@ -3,6 +3,7 @@ package condition
 import (
 	"fmt"
 
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -18,6 +19,8 @@ func (s Judge) dependencyRemedy(t *warrenv1.Task, why *warrenv1.Reason) string {
 		return fmt.Sprintf("create the service %s; or %s", name, remove)
 	case why.GetText() != "" && specs.AwaitsDependencies(other): // they wait for each other
 		return remove
+	case !scope.MayName(s.Service(t.GetServiceId()).GetSpec(), other.GetSpec()):
+		return fmt.Sprintf("ask the people who run %s, which is not part of the stack; or %s", name, remove)
 	case specs.AwaitsDependencies(other):
 		return fmt.Sprintf("see what that service waits for: `warrenctl why %s`", name)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -97,7 +98,8 @@ func (s Judge) dependencies(service *warrenv1.Service) (broken *warrenv1.Service
 			other := s.ServiceByName(d.GetService())
 			over := d.GetCondition() == warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED &&
 				!specs.AwaitsDependencies(next[0])
-			if other == nil || over || d.GetOptional() || seen[d.GetService()] || !mayName(service, other) {
+			if other == nil || over || d.GetOptional() || seen[d.GetService()] ||
+				!scope.MayName(service.GetSpec(), other.GetSpec()) {
 				continue
 			}
 			if c := s.own(other, nil); c.GetState() == Down || c.GetState() == Failed {
@@ -111,19 +113,13 @@ func (s Judge) dependencies(service *warrenv1.Service) (broken *warrenv1.Service
 	return nil, working
 }
 
-// mayName reports whether the condition of a service may name another service. The users of a stack
-// must not see the services of other stacks.
-func mayName(service, other *warrenv1.Service) bool {
-	return stackOf(service) == "" || stackOf(service) == stackOf(other)
-}
-
 // dependents returns the services that lack a dependency, and depend on the given service, directly
 // or through others.
 func (s Judge) dependents(service *warrenv1.Service) []*warrenv1.Service {
 	all, seen := []*warrenv1.Service{service}, map[*warrenv1.Service]bool{service: true}
 	for i := 0; i < len(all); i++ {
 		for _, other := range s.indexes().dependents[all[i].GetSpec().GetName()] {
-			if !seen[other] && mayName(service, other) && s.BrokenDependency(other) != nil {
+			if !seen[other] && scope.MayName(service.GetSpec(), other.GetSpec()) && s.BrokenDependency(other) != nil {
 				seen[other], all = true, append(all, other)
 			}
 		}

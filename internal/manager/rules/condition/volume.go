@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/rules/mirroring"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -18,7 +19,8 @@ import (
 func (s Judge) OfVolume(volume *warrenv1.Volume) *warrenv1.Condition {
 	all, users := s.volumeCauses(volume)
 	c := s.fromCauses(all, time.Time{}) // nothing records when it became available
-	affect(c, s.affectedServices(users))
+	hidden := func(user *warrenv1.Service) bool { return !scope.MayName(volume.GetSpec(), user.GetSpec()) }
+	affect(c, s.affectedServices(slices.DeleteFunc(users, hidden)))
 	return c
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/lifecycle"
@@ -132,7 +133,11 @@ func WaitFor(s state.Snapshot, service *warrenv1.Service, awaited []*warrenv1.Aw
 		if i < 0 || other == nil {
 			continue
 		}
-		switch wait := waitFor(s, d, other, awaited[i].GetRevision()); {
+		wait := waitFor(s, d, other, awaited[i].GetRevision())
+		if wait != nil && !scope.MayName(service.GetSpec(), other.GetSpec()) {
+			wait.Task = nil // its error can quote the output of its program
+		}
+		switch {
 		case wait == nil, wait.Failed && d.GetOptional():
 		case wait.Failed:
 			return wait

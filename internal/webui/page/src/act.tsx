@@ -1,20 +1,11 @@
 // Changes of the cluster. Before each of them, a dialog shows the dry run, and the command that does
 // the same.
-import {
-	create,
-	type DescMessage,
-	type DescMethod,
-	type DescMethodUnary,
-	getOption,
-	type MessageInitShape,
-	toBinary,
-} from "@bufbuild/protobuf";
+import { create, type DescMessage, type DescMethodUnary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { signal, useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { explain, message, transport } from "./api.ts";
-import { access } from "./gen/warren/v1/access_pb.ts";
-import { role } from "./state.ts";
+import { may } from "./state.ts";
 import { Failure, Loaded } from "./ui.tsx";
 
 interface Change {
@@ -31,9 +22,6 @@ interface Call {
 }
 
 const pending = signal<Change | undefined>(undefined);
-
-// may reports whether the user's role may make a call. The API itself says which roles may.
-export const may = (method: DescMethod) => getOption(method, access).roles.includes(role.value);
 
 // Act is a button for a change. Users who may not make the change do not see it.
 export function Act<I extends DescMessage, O extends DescMessage>(props: {

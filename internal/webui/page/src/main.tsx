@@ -1,11 +1,15 @@
+import type { DescMethodUnary } from "@bufbuild/protobuf";
 import { render } from "preact";
 import { Link, Route, Switch, useLocation } from "wouter-preact";
 import { Confirmation } from "./act.tsx";
-import { alerts } from "./api.ts";
+import { alerts, transport } from "./api.ts";
 import { isProblem, problems, toneOf } from "./condition.tsx";
 import { Events } from "./events.tsx";
+import { AddressService } from "./gen/warren/v1/address_pb.ts";
+import { ClusterService } from "./gen/warren/v1/cluster_pb.ts";
+import { NodeService } from "./gen/warren/v1/node_pb.ts";
 import { SecretKind } from "./gen/warren/v1/secret_pb.ts";
-import { allStacks, clusterName, connected, follow, problem, refused, user } from "./state.ts";
+import { allStacks, clusterName, connected, follow, may, problem, refused, user } from "./state.ts";
 import "./style.css";
 import { Loaded, Page } from "./ui.tsx";
 import { Addresses } from "./views/addresses.tsx";
@@ -29,6 +33,29 @@ const menu = [
 	["Nodes", "Managers", "Check"],
 	["Routes", "Addresses", "Networks", "Volumes", "Images", "Secrets"],
 ];
+
+// needs has the calls of the views that not every role may open, by the first part of their paths.
+const needs = new Map<string, DescMethodUnary>([
+	["nodes", NodeService.method.listNodes],
+	["managers", ClusterService.method.getCluster],
+	["check", ClusterService.method.checkCluster],
+	["addresses", AddressService.method.listAddresses],
+]);
+
+// forbidden returns the call of a view if the user may not make it.
+function forbidden(view: string) {
+	const method = needs.get(view.toLowerCase());
+	return method && !may(method) ? method : undefined;
+}
+
+// Refusal makes a forbidden call, because the answer of the managers names the role that it needs.
+const Refusal = ({ of }: { of: DescMethodUnary }) => (
+	<Page title="Not allowed">
+		<Loaded load={(signal) => transport.unary(of, signal, undefined, undefined, {})} inputs={[of]}>
+			{() => null}
+		</Loaded>
+	</Page>
+);
 
 // Counted shows a number of problems, in the colour of the worst one.
 function Counted({ of }: { of: Parameters<typeof toneOf>[0][] }) {
@@ -68,10 +95,11 @@ async function signOut() {
 
 function Menu() {
 	const [location] = useLocation();
+	const groups = menu.map((group) => group.filter((title) => !forbidden(title))).filter((group) => group.length > 0);
 	return (
 		<nav class="menu" aria-label="Views">
 			<p class="cluster">{clusterName.value || "Warren"}</p>
-			{menu.map((group) => (
+			{groups.map((group) => (
 				<div key={group[0]}>
 					{group.map((title) => {
 						const path = title === "Overview" ? "/" : `/${title.toLowerCase()}`;
@@ -98,6 +126,8 @@ function Menu() {
 }
 
 function App() {
+	const [path] = useLocation();
+	const call = forbidden(path.split("/")[1] ?? "");
 	if (refused.value) {
 		return (
 			<main class="wait">
@@ -121,6 +151,11 @@ function App() {
 			)}
 			{/* Each object has its own page, so that a page never shows values of another object. */}
 			<Switch>
+				{call && (
+					<Route>
+						<Refusal of={call} />
+					</Route>
+				)}
 				<Route path="/" component={Overview} />
 				<Route path="/services" component={Services} />
 				<Route path="/services/:name/:tab?">{(p) => <ServicePage key={p.name} name={p.name} tab={p.tab} />}</Route>

@@ -1,11 +1,11 @@
 // The live state of the cluster, which the managers stream.
-import { create } from "@bufbuild/protobuf";
+import { create, type DescMethod, getOption } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { computed, signal } from "@preact/signals";
 import { message, overview } from "./api.ts";
-import { Role } from "./gen/warren/v1/access_pb.ts";
+import { access, Role } from "./gen/warren/v1/access_pb.ts";
 import { ConditionSchema, ConditionState } from "./gen/warren/v1/condition_pb.ts";
-import { NodeState } from "./gen/warren/v1/node_pb.ts";
+import { NodeService, NodeState } from "./gen/warren/v1/node_pb.ts";
 import type {
 	AddressSummary,
 	ManagerSummary,
@@ -34,7 +34,11 @@ export const connected = signal<boolean | undefined>(undefined); // undefined un
 export const connections = signal(0);
 export const problem = signal(""); // why the page is not connected
 export const refused = signal(false); // the managers answer, but the user may not see the cluster
-export const role = signal(Role.UNSPECIFIED);
+const role = signal(Role.UNSPECIFIED);
+// may reports whether the user's role may make a call. The API itself says which roles may.
+export const may = (method: DescMethod) => getOption(method, access).roles.includes(role.value);
+// seesCluster is false for the operator of a stack, to whom the managers send only this stack.
+export const seesCluster = () => may(NodeService.method.listNodes);
 export const clusterName = signal("");
 // The person who has signed in at the managers. Others use a certificate, or `warrenctl dashboard`.
 export const user = decodeURIComponent(/(?:^|; )__Host-warren-user=([^;]*)/.exec(document.cookie)?.[1] ?? "");

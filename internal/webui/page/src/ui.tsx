@@ -6,7 +6,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useMemo, useRef } from "preact/hooks";
 import { Link } from "wouter-preact";
 import { message } from "./api.ts";
-import { connected, connections, tick } from "./state.ts";
+import { connected, connections, seesCluster, tick } from "./state.ts";
 import { ago, moment, shortDigests, shortImage } from "./text.ts";
 
 export type Tone = "good" | "busy" | "warn" | "bad" | "quiet";
@@ -224,7 +224,8 @@ export const For = ({ since }: { since: Timestamp | undefined }) => (
 );
 
 export const ServiceLink = ({ name }: { name: string }) => <Link href={`/services/${name}`}>{name}</Link>;
-export const NodeLink = ({ name }: { name: string }) => <Link href={`/nodes/${name}`}>{name}</Link>;
+export const NodeLink = ({ name }: { name: string }) =>
+	seesCluster() ? <Link href={`/nodes/${name}`}>{name}</Link> : <span>{name}</span>;
 export const serviceLinks = (names: string[]) => names.map((n, i) => [i > 0 && ", ", <ServiceLink key={n} name={n} />]);
 
 // Site links the address of a route. A wildcard is not an address that a browser can open.

@@ -3,7 +3,7 @@ import { alerts } from "../api.ts";
 import { Affected, ObjectLink, problems, rank, StateBadge, stateWord } from "../condition.tsx";
 import { type Alert, AlertKind, type AlertReceiverEntry } from "../gen/warren/v1/alert_pb.ts";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
-import { tick } from "../state.ts";
+import { seesCluster, tick } from "../state.ts";
 import { Table } from "../table.tsx";
 import { word } from "../text.ts";
 import { Age, Badge, For, Loaded, marked, Page, Panel, Remedy } from "../ui.tsx";
@@ -74,20 +74,22 @@ export function Alerts() {
 								{ name: "Problem", cell: (a) => <Description of={a} />, text: true },
 							]}
 						/>
-						<Panel title="Receivers">
-							<Table
-								items={list.receivers}
-								name="receivers"
-								id={(r) => r.receiver?.name ?? ""}
-								empty="Nobody receives these alerts. Add a receiver: warrenctl alert create --help"
-								columns={[
-									{ name: "Name", cell: (r) => r.receiver?.name },
-									{ name: "Kind", cell: (r) => word(AlertKind, r.receiver?.kind ?? 0) },
-									{ name: "Last message", cell: (r) => <Delivery of={r} />, text: true },
-									{ name: "Waiting", cell: (r) => r.waiting, number: true },
-								]}
-							/>
-						</Panel>
+						{seesCluster() && (
+							<Panel title="Receivers">
+								<Table
+									items={list.receivers}
+									name="receivers"
+									id={(r) => r.receiver?.name ?? ""}
+									empty="Nobody receives these alerts. Add a receiver: warrenctl alert create --help"
+									columns={[
+										{ name: "Name", cell: (r) => r.receiver?.name },
+										{ name: "Kind", cell: (r) => word(AlertKind, r.receiver?.kind ?? 0) },
+										{ name: "Last message", cell: (r) => <Delivery of={r} />, text: true },
+										{ name: "Waiting", cell: (r) => r.waiting, number: true },
+									]}
+								/>
+							</Panel>
+						)}
 					</>
 				)}
 			</Loaded>

@@ -1,11 +1,10 @@
 // The images that services run, and those that users have pushed to the cluster.
 import { useSignal } from "@preact/signals";
-import { may } from "../act.tsx";
 import { all, images } from "../api.ts";
 import { useChanges } from "../events.tsx";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { type ImageEntry, ImageService } from "../gen/warren/v1/image_pb.ts";
-import { allServices, collator } from "../state.ts";
+import { allServices, collator, may } from "../state.ts";
 import { Table } from "../table.tsx";
 import { bytes, millis, shortImage } from "../text.ts";
 import { Age, Image, Loaded, marked, Page, Panel, ServiceLink, serviceLinks } from "../ui.tsx";

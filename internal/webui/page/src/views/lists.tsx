@@ -10,7 +10,7 @@ import type { CheckNetworkResponse } from "../gen/warren/v1/network_pb.ts";
 import { type RouteEntry, RouteScheme } from "../gen/warren/v1/route_pb.ts";
 import { ScheduleService } from "../gen/warren/v1/schedule_pb.ts";
 import { SecretKind } from "../gen/warren/v1/secret_pb.ts";
-import { allServices, findService } from "../state.ts";
+import { allServices, findService, seesCluster } from "../state.ts";
 import { Table } from "../table.tsx";
 import { millis, moment, word } from "../text.ts";
 import { Age, Failure, Loaded, marked, Notices, Page, ServiceLink, Site } from "../ui.tsx";
@@ -113,7 +113,7 @@ export function Networks() {
 					/>
 				)}
 			</Loaded>
-			<Check />
+			{seesCluster() && <Check />}
 		</Page>
 	);
 }

@@ -17,7 +17,17 @@ import { type Condition, ConditionState } from "../gen/warren/v1/condition_pb.ts
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { ServiceKind } from "../gen/warren/v1/overview_pb.ts";
 import { serviceTags } from "../service.ts";
-import { allManagers, allNodes, allServices, allStacks, allVolumes, connected, rollouts, tick } from "../state.ts";
+import {
+	allManagers,
+	allNodes,
+	allServices,
+	allStacks,
+	allVolumes,
+	connected,
+	rollouts,
+	seesCluster,
+	tick,
+} from "../state.ts";
 import { count } from "../text.ts";
 import { For, Loaded, marked, Notices, Page, Panel, ServiceLink, Tags } from "../ui.tsx";
 import { MachineCharts, useMachines } from "../usage.tsx";
@@ -40,9 +50,10 @@ export function Overview() {
 				<Tile name="Volumes" of={allVolumes.value} />
 			</div>
 			<Problems />
-			<Warnings />
+			{seesCluster() && <Warnings />}
+			<OtherAlerts />
 			<Rollouts />
-			<Usage />
+			{seesCluster() && <Usage />}
 		</Page>
 	);
 }
@@ -179,9 +190,24 @@ function Rollouts() {
 	);
 }
 
-// Warnings shows what `warrenctl cluster info` warns about, and the alerts that are not about a condition,
-// such as a certificate that expires. No stream reports them.
-function Warnings() {
+// Warnings shows what `warrenctl cluster info` warns about. No stream reports this.
+const Warnings = () => (
+	<Loaded load={() => clusters.getCluster({})} inputs={[tick.value, allManagers.value]} quiet>
+		{(c) => (
+			<>
+				{c.managersReachable < c.managers.length && (
+					<p class="notice">
+						{c.managersReachable} of {c.managers.length} managers can be reached; the cluster needs {c.quorum}.
+					</p>
+				)}
+				<Notices texts={c.notices} />
+			</>
+		)}
+	</Loaded>
+);
+
+// OtherAlerts shows the alerts that are not about a condition, such as a certificate that expires.
+function OtherAlerts() {
 	// Managers of earlier versions do not list alerts.
 	const listed = (signal: AbortSignal) =>
 		alerts.listAlerts({}, { signal }).then(
@@ -189,31 +215,17 @@ function Warnings() {
 			() => [],
 		);
 	return (
-		<>
-			<Loaded load={() => clusters.getCluster({})} inputs={[tick.value, allManagers.value]} quiet>
-				{(c) => (
-					<>
-						{c.managersReachable < c.managers.length && (
-							<p class="notice">
-								{c.managersReachable} of {c.managers.length} managers can be reached; the cluster needs {c.quorum}.
-							</p>
-						)}
-						<Notices texts={c.notices} />
-					</>
-				)}
-			</Loaded>
-			<Loaded load={listed} inputs={useAlertInputs()} quiet>
-				{(list) =>
-					list
-						.filter((a) => !a.state)
-						.slice(0, maxProblems)
-						.map((a) => (
-							<p key={a.key} class="notice">
-								<Link href="/alerts">Alert</Link>: {marked(a.problem)}
-							</p>
-						))
-				}
-			</Loaded>
-		</>
+		<Loaded load={listed} inputs={useAlertInputs()} quiet>
+			{(list) =>
+				list
+					.filter((a) => !a.state)
+					.slice(0, maxProblems)
+					.map((a) => (
+						<p key={a.key} class="notice">
+							<Link href="/alerts">Alert</Link>: {marked(a.problem)}
+						</p>
+					))
+			}
+		</Loaded>
 	);
 }

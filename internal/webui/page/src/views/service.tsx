@@ -2,7 +2,7 @@
 import { signal } from "@preact/signals";
 import { useMemo } from "preact/hooks";
 import { Link } from "wouter-preact";
-import { Act, may } from "../act.tsx";
+import { Act } from "../act.tsx";
 import { services, tasks } from "../api.ts";
 import { Changes, composeFile, Yaml } from "../compose.tsx";
 import { AffectedBy, Status, TaskBadge } from "../condition.tsx";
@@ -16,7 +16,7 @@ import { type RevisionEntry, RolloutState, ServiceService } from "../gen/warren/
 import { type TaskEntry, TaskState } from "../gen/warren/v1/task_pb.ts";
 import { Logs } from "../logs.tsx";
 import { chosenImage, running, serviceTags, taskFacts, taskState } from "../service.ts";
-import { findService, tasksByService } from "../state.ts";
+import { findService, may, tasksByService } from "../state.ts";
 import { Table } from "../table.tsx";
 import { millis, quote, word } from "../text.ts";
 import { Age, Badge, Copy, Facts, Image, Loaded, marked, NodeLink, Page, Panel, Site } from "../ui.tsx";

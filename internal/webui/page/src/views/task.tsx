@@ -1,6 +1,5 @@
 // One task: what its node reports, its output, and a shell in it.
 import { useSignal } from "@preact/signals";
-import { may } from "../act.tsx";
 import { tasks } from "../api.ts";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { ExecService } from "../gen/warren/v1/exec_pb.ts";
@@ -8,7 +7,7 @@ import { TaskState } from "../gen/warren/v1/task_pb.ts";
 import { Logs } from "../logs.tsx";
 import { taskFacts, taskState } from "../service.ts";
 import { Shell } from "../shell.tsx";
-import { tasksByService } from "../state.ts";
+import { may, tasksByService } from "../state.ts";
 import { Badge, Facts, For, Image, Loaded, NodeLink, Page, Panel, ServiceLink } from "../ui.tsx";
 import { Total, useTasks } from "../usage.tsx";
 import { Why } from "../why.tsx";
