@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -29,6 +30,31 @@ func storeIn(t *testing.T, dir string) *Store {
 	}
 	s.Disks = nodefolder.Disks{Fstab: dir + "/fstab"}
 	return s
+}
+
+func TestFindPathsReadsMountTableOnce(t *testing.T) {
+	s, dir := storeIn(t, t.TempDir()), t.TempDir()
+	bytesRead := func() (count int) {
+		text, err := os.ReadFile("/proc/self/io")
+		if _, wrong := fmt.Sscanf(string(text), "rchar: %d", &count); err != nil || wrong != nil {
+			t.Skipf("the kernel does not count reads: %v", errors.Join(err, wrong))
+		}
+		return count
+	}
+	cost := func(count int) int {
+		var paths []string
+		for i := range count {
+			paths = append(paths, fmt.Sprint(dir, "/", i))
+		}
+		before := bytesRead()
+		if found, err := s.FindPaths(t.Context(), paths); err != nil || len(found.GetPaths()) != count {
+			t.Fatalf("got %v, %v", found, err)
+		}
+		return bytesRead() - before
+	}
+	if few, many := cost(96), cost(960); many > 3*few {
+		t.Errorf("read %d bytes for 96 paths, and %d for 960", few, many)
+	}
 }
 
 func TestNodeFolderIsCreatedOnlyOnce(t *testing.T) {

@@ -56,13 +56,13 @@ func (e *MissingFolderError) Error() string { return reason.Text(e.Reason()) }
 // is not mounted.
 func (s *Store) FindPaths(ctx context.Context, paths []string) (*warrenv1.MissingPaths, error) {
 	return abandoning(ctx, func() (*warrenv1.MissingPaths, error) {
+		unmounted, err := s.Disks.Unmounted(paths...)
+		if err != nil {
+			return nil, err
+		}
 		found := &warrenv1.MissingPaths{Unmounted: map[string]string{}}
 		for _, path := range paths {
-			at, err := s.Disks.Unmounted(path)
-			if err != nil {
-				return nil, err
-			}
-			if at != "" {
+			if at := unmounted[path]; at != "" {
 				found.Unmounted[path] = reason.Clip(at)
 			}
 			if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) {
@@ -84,11 +84,11 @@ func (s *Store) NodePath(id string) string {
 
 // checkPath returns an error if the data of a volume must not be at a path now.
 func (s *Store) checkPath(path string) error {
-	at, err := s.Disks.Unmounted(path)
+	unmounted, err := s.Disks.Unmounted(path)
 	if err != nil {
 		return err
 	}
-	if at != "" {
+	if at := unmounted[path]; at != "" {
 		return &MissingFolderError{Path: path, MountPoint: at}
 	}
 	// Backups and restores would otherwise reach the keys of the node.

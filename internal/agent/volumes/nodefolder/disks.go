@@ -1,6 +1,7 @@
 package nodefolder
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -34,36 +35,52 @@ var Machine = Disks{Fstab: "/etc/fstab", Units: []string{
 // optionalUnits come with systemd, and are unused on many machines.
 var optionalUnits = []string{"tmp.mount", "var-lib-machines.mount"}
 
-// Unmounted returns the mount point of a file system that should contain a path, but is not mounted.
-// It returns "" if there is none. The path need not exist. Like any access to the path, Unmounted starts
-// an automount, and waits for a file server.
-func (d Disks) Unmounted(path string) (string, error) {
-	folders := slices.Concat(withParents(Resolve(path)), withParents(filepath.Clean(path)))
-	_, _ = os.Stat(path + "/.") // stat starts an automount only for the folders on the way to a file
+// Unmounted returns those of the paths that should be on a file system which is not mounted, each with
+// the mount point of this file system. The paths need not exist. Like any access to a path, Unmounted
+// starts an automount, and waits for a file server.
+func (d Disks) Unmounted(paths ...string) (map[string]string, error) {
+	folders := make([][]string, len(paths))
+	for i, path := range paths {
+		folders[i] = slices.Concat(withParents(Resolve(path)), withParents(filepath.Clean(path)))
+		_, _ = os.Stat(path + "/.") // stat starts an automount only for the folders on the way to a file
+	}
 	mounted, err := mountPoints()
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	text, err := os.ReadFile(d.Fstab)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "", err
+		return nil, err
 	}
-	declared := parseFstab(string(text))
-	for _, folder := range folders {
-		if d.hasUnit(folder) {
-			declared = append(declared, folder)
-		}
-	}
-	for _, at := range declared {
+	missing := map[string]string{} // the declared mount points, by themselves and by their resolved paths
+	declare := func(at string) {
 		// Do not touch other file systems that are mounted: their file servers may hang.
 		if mounted[at] {
-			continue
+			return
 		}
-		if resolved := Resolve(at); !mounted[resolved] && (slices.Contains(folders, resolved) || slices.Contains(folders, at)) {
-			return at, nil
+		if resolved := Resolve(at); !mounted[resolved] {
+			missing[at], missing[resolved] = cmp.Or(missing[at], at), cmp.Or(missing[resolved], at)
 		}
 	}
-	return "", nil
+	for _, at := range parseFstab(string(text)) {
+		declare(at)
+	}
+	seen := map[string]bool{}
+	for _, folder := range slices.Concat(folders...) {
+		if !seen[folder] && d.hasUnit(folder) {
+			declare(folder)
+		}
+		seen[folder] = true
+	}
+	unmounted := map[string]string{}
+	for i, path := range paths {
+		for _, folder := range folders[i] { // ends with the outermost one, which must be mounted first
+			if at := missing[folder]; at != "" {
+				unmounted[path] = at
+			}
+		}
+	}
+	return unmounted, nil
 }
 
 // MountPoint returns the mount point of the file system that contains a path now.

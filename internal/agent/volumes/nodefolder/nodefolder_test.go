@@ -36,11 +36,11 @@ proc /proc proc
 		"/my disk": "/my disk", "/my disk/beneath": "/my disk", "/link/wiki": "/my disk", "/real/wiki": "/alias", "/nas-1/a/b": "/nas-1",
 		"/my disk2": "", "/comment/a": "", "/masked/a": "", "": "",
 	} {
-		if got, err := d.Unmounted(dir + path); strings.TrimPrefix(got, dir) != want || err != nil {
+		if got, err := d.Unmounted(dir + path); strings.TrimPrefix(got[dir+path], dir) != want || err != nil {
 			t.Errorf("%s: got %q, %v, want %q", path, got, err, want)
 		}
 	}
-	if got, err := d.Unmounted("/proc/missing"); got != "" || err != nil {
+	if got, err := d.Unmounted("/proc/missing"); len(got) > 0 || err != nil {
 		t.Errorf("a mounted file system: got %q, %v", got, err)
 	}
 }
