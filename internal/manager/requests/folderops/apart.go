@@ -7,6 +7,12 @@ import (
 	"github.com/cuemby/warren/internal/model/specs"
 )
 
+// placedFolder is a folder whose data is on certain nodes.
+type placedFolder struct {
+	path  string
+	nodes []string
+}
+
 // refuseApart refuses a folder if a service mounts it together with a folder whose data is only on other
 // nodes. No node could run the tasks.
 func (c *Choice) refuseApart(f *folder) {
@@ -14,18 +20,20 @@ func (c *Choice) refuseApart(f *folder) {
 	if f.refused || c.AllowWaiting || len(nodes) == 0 {
 		return
 	}
-	for _, other := range c.used[:slices.Index(c.used, f)] {
-		i := slices.IndexFunc(f.mounts, func(m *mount) bool {
-			return !specs.IsGlobal(m.spec) && slices.ContainsFunc(other.mounts, func(o *mount) bool { return o.name == m.name })
-		})
-		if i < 0 || other.refused {
-			continue
+	for _, m := range f.mounts {
+		for _, other := range c.placed[m.name] {
+			if !slices.ContainsFunc(other.nodes, func(n string) bool { return slices.Contains(nodes, n) }) {
+				c.refuse(f, "apart", "%s mounts %s, whose data is on %s, and %s, whose data is on %s: bring them to one node "+
+					"with `warrenctl volume move %s --to %s`", m.name, other.path, strings.Join(other.nodes, ", "),
+					f.GetPath(), strings.Join(nodes, ", "), f.GetVolume(), other.nodes[0])
+				return
+			}
 		}
-		if at := nodesOf(c.s, other.volume); len(at) > 0 && !slices.ContainsFunc(at, func(n string) bool { return slices.Contains(nodes, n) }) {
-			c.refuse(f, "apart", "%s mounts %s, whose data is on %s, and %s, whose data is on %s: bring them to one node "+
-				"with `warrenctl volume move %s --to %s`", f.mounts[i].name, other.GetPath(), strings.Join(at, ", "),
-				f.GetPath(), strings.Join(nodes, ", "), f.GetVolume(), at[0])
-			return
+	}
+	sameNodes := func(other placedFolder) bool { return slices.Equal(other.nodes, nodes) }
+	for _, m := range f.mounts {
+		if !specs.IsGlobal(m.spec) && !slices.ContainsFunc(c.placed[m.name], sameNodes) {
+			c.placed[m.name] = append(c.placed[m.name], placedFolder{f.GetPath(), nodes})
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 
@@ -66,6 +67,24 @@ type Choice struct {
 	known map[string]*folder
 	// volumes are all volumes that stand for folders, with the new ones, which have no id yet.
 	volumes []*warrenv1.Volume
+	// These indexes keep the cost of a choice proportional to the number of its folders.
+	knownAt, usedAt pathIndex[*folder]
+	ownedAt         pathIndex[*warrenv1.Volume] // by relative path: see owns
+	createdAt       pathIndex[*warrenv1.Volume] // by the path on the nodes
+	knownBySource   pathIndex[*folder]          // by the path on the client; Choose fills it
+	// ofOtherStacks contains a volume of another stack for each path on a client.
+	ofOtherStacks map[string]*warrenv1.Volume
+	// presences contains the answers of the nodes, by the id of the node and then by path.
+	presences map[string]map[string]presence
+	// placed contains the folders that were chosen so far and have data, by the services that mount them.
+	placed map[string][]placedFolder
+	// byBindSource contains the used folders by their paths on the client and on the nodes: see Missing.
+	byBindSource map[string][]*folder
+	// volumeNames contains the names of `volumes` and of the request's volumes.
+	volumeNames map[string]bool
+	// These functions read all services at their first call.
+	isMounted    func(volume string) bool
+	foundSources func() map[string]bool
 	// suffixes contains the number in the name of the last new volume, by its preferred name.
 	suffixes map[string]int
 	// sendsNoFiles is set if the client does not list its folders: see unlisted.
@@ -177,12 +196,16 @@ func New(s state.Snapshot, r Request) *Choice {
 	}
 	c := &Choice{
 		Request: r, s: s, nodes: slices.Collect(s.Nodes()), known: map[string]*folder{}, suffixes: map[string]int{}, sendsNoFiles: sendsNoFiles,
+		ofOtherStacks: map[string]*warrenv1.Volume{}, placed: map[string][]placedFolder{}, volumeNames: map[string]bool{},
+		isMounted:    mountedVolumes(s),
+		foundSources: sync.OnceValue(func() map[string]bool { return foundSources(s, r.Stack) }),
 	}
 	c.load()
 	c.collect()
 	c.inherit()
+	bases := c.bases()
 	for _, f := range c.used {
-		f.candidates = c.candidates(f)
+		f.candidates = c.candidates(f, bases)
 	}
 	return c
 }
@@ -191,12 +214,16 @@ func New(s state.Snapshot, r Request) *Choice {
 func (c *Choice) load() {
 	for v := range c.s.Volumes() {
 		if v.GetSpec().GetFolder() != nil {
-			c.volumes = append(c.volumes, v)
+			c.listVolume(v)
 		}
+	}
+	for _, v := range c.Spec.GetVolumes() {
+		c.volumeNames[v.GetName()] = true
 	}
 	for stored := range c.s.Folders(c.Stack) {
 		f := &folder{Folder: proto.CloneOf(stored), stored: stored}
 		c.known[f.GetPath()] = f
+		c.knownAt.add(f.GetPath(), f)
 		if f.GetVolume() != "" && !c.attach(f, c.s.VolumeByName(f.GetVolume())) {
 			f.Kind, f.Volume = undecided, "" // a user has deleted the volume
 		}
@@ -206,6 +233,21 @@ func (c *Choice) load() {
 		if name := v.GetSpec().GetFolder().GetPath(); c.owns(v.GetSpec()) && c.folder(name).GetKind() == undecided {
 			c.attach(c.folder(name), v)
 		}
+	}
+}
+
+// listVolume adds a volume that stands for a folder to the choice.
+func (c *Choice) listVolume(v *warrenv1.Volume) {
+	stack, root := v.GetSpec().GetLabels()[specs.StackLabel], v.GetSpec().GetFolder()
+	c.volumes, c.volumeNames[v.GetSpec().GetName()] = append(c.volumes, v), true
+	switch {
+	case root.GetNodePath() != "":
+		c.createdAt.add(root.GetNodePath(), v)
+	case c.owns(v.GetSpec()):
+		c.ownedAt.add(root.GetPath(), v)
+	case stack != c.Stack:
+		source := c.s.Folder(stack, root.GetPath()).GetSource()
+		c.ofOtherStacks[source] = cmp.Or(c.ofOtherStacks[source], v)
 	}
 }
 
@@ -220,6 +262,7 @@ func (c *Choice) folder(name string) *folder {
 	if c.known[name] == nil {
 		meta := &warrenv1.Meta{Id: state.FolderID(c.Stack, name)}
 		c.known[name] = &folder{Folder: &warrenv1.Folder{Meta: meta, Stack: c.Stack, Path: name}}
+		c.knownAt.add(name, c.known[name])
 	}
 	return c.known[name]
 }
@@ -277,12 +320,27 @@ func (c *Choice) collect() {
 	slices.SortFunc(c.used, func(a, b *folder) int {
 		return cmp.Or(cmp.Compare(len(a.source.GetSource()), len(b.source.GetSource())), cmp.Compare(a.GetPath(), b.GetPath()))
 	})
+	for _, f := range c.used {
+		c.usedAt.add(f.GetPath(), f)
+	}
+}
+
+// bases returns the directories that the Compose files were in when deploys found relative paths on the
+// nodes.
+func (c *Choice) bases() (all []string) {
+	seen := map[string]bool{"": true}
+	for _, f := range sorted(c.knownAt.values) {
+		base, found := strings.CutSuffix(f.GetNodePath(), strings.TrimPrefix(f.GetPath(), "."))
+		if found && !seen[base] && f.GetKind() == onNode && isRelative(f.GetPath()) {
+			all, seen[base] = append(all, base), true
+		}
+	}
+	return all
 }
 
 // candidates returns the paths at which nodes may have a folder. For a relative path, these include
-// the path beside the stack's other folders on the nodes, because the Compose files may have been
-// in another directory when those folders were found.
-func (c *Choice) candidates(f *folder) []string {
+// the path beside the stack's other folders on the nodes: see bases.
+func (c *Choice) candidates(f *folder, bases []string) []string {
 	switch {
 	case f.source.GetChoice() == onNode:
 		return []string{f.source.GetSource()}
@@ -293,34 +351,26 @@ func (c *Choice) candidates(f *folder) []string {
 		return []string{path.Join(outer.GetNodePath(), rest)}
 	}
 	all := []string{f.source.GetSource()}
-	for _, other := range c.sorted() {
-		base, found := strings.CutSuffix(other.GetNodePath(), strings.TrimPrefix(other.GetPath(), "."))
-		if found && base != "" && other.GetKind() == onNode && isRelative(other.GetPath()) && isRelative(f.GetPath()) {
-			if at := path.Join(base, f.GetPath()); !slices.Contains(all, at) {
-				all = append(all, at)
-			}
+	for _, base := range bases {
+		if at := path.Join(base, f.GetPath()); isRelative(f.GetPath()) && !slices.Contains(all, at) {
+			all = append(all, at)
 		}
 	}
 	return all
 }
 
-// sorted returns all known folders, ordered by path.
-func (c *Choice) sorted() []*folder {
-	all := make([]*folder, 0, len(c.known))
-	for _, f := range c.known {
-		all = append(all, f)
-	}
-	slices.SortFunc(all, func(a, b *folder) int { return cmp.Compare(a.GetPath(), b.GetPath()) })
-	return all
+// sorted returns folders, ordered by path.
+func sorted(all []*folder) []*folder {
+	return slices.SortedFunc(slices.Values(all), func(a, b *folder) int { return cmp.Compare(a.GetPath(), b.GetPath()) })
 }
 
 // outer returns the innermost folder with data that contains f, and the path of f in it.
 func (c *Choice) outer(f *folder) (outer *folder, rest string) {
-	for _, other := range c.known {
+	for _, other := range c.knownAt.around(f.GetPath()) {
 		if other == f || !other.hasData() || other.GetKind() == onNode && c.StackUser {
 			continue
 		}
-		if inner, ok := within(other.GetPath(), f.GetPath()); ok && (outer == nil || len(inner) < len(rest)) {
+		if inner, _ := within(other.GetPath(), f.GetPath()); outer == nil || len(inner) < len(rest) {
 			outer, rest = other, inner
 		}
 	}
@@ -347,9 +397,7 @@ func (c *Choice) Paths() (paths []string) {
 }
 
 // Volumes returns the volumes of which Choose must know whether programs have written to them.
-func (c *Choice) Volumes() []*warrenv1.Volume {
-	return slices.DeleteFunc(slices.Clone(c.volumes), func(v *warrenv1.Volume) bool { return !c.owns(v.GetSpec()) })
-}
+func (c *Choice) Volumes() []*warrenv1.Volume { return slices.Clone(c.ownedAt.values) }
 
 // refuse adds a problem with a folder. Its mounts then stay as they are in the request.
 func (c *Choice) refuse(f *folder, rule, format string, args ...any) {

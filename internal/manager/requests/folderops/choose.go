@@ -6,11 +6,12 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/id"
-	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/rules/reach"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -19,13 +20,19 @@ import (
 
 // Choose decides about each folder of the request.
 func (c *Choice) Choose(answers Answers) {
-	c.answers = answers
+	c.answers, c.presences = answers, presencesOf(c.nodes, answers)
 	c.preferWritten()
-	unknown := slices.DeleteFunc(slices.Collect(c.s.VolumeCopies("")), func(copied *warrenv1.VolumeCopy) bool {
-		return !c.owns(copied.GetUnknown()) || copied.GetDeleting()
-	})
+	var unknown pathIndex[*warrenv1.VolumeCopy]
+	for copied := range c.s.VolumeCopies("") {
+		if c.owns(copied.GetUnknown()) && !copied.GetDeleting() {
+			unknown.add(copied.GetUnknown().GetFolder().GetPath(), copied)
+		}
+	}
+	for _, f := range sorted(c.knownAt.values) {
+		c.knownBySource.add(cmp.Or(f.GetSource(), f.source.GetSource()), f)
+	}
 	for _, f := range c.used {
-		if !f.refused && !c.refuseUnknown(f, unknown) {
+		if !f.refused && !c.refuseUnknown(f, unknown.around(f.GetPath())) {
 			c.choose(f)
 		}
 		if isNew := f.volume != nil && f.volume.GetMeta() == nil; !f.refused && (isNew || f.GetKind() == empty) {
@@ -169,9 +176,9 @@ func (c *Choice) share(f *folder) bool {
 		return false
 	}
 	var best *warrenv1.Volume
-	for _, v := range c.volumes {
+	for _, v := range c.createdAt.around(at) {
 		root := v.GetSpec().GetFolder().GetNodePath()
-		if _, inside := within(root, at); inside && len(root) > len(best.GetSpec().GetFolder().GetNodePath()) && c.reachable(v, nodes) {
+		if len(root) > len(best.GetSpec().GetFolder().GetNodePath()) && c.reachable(v, nodes) {
 			best = v
 		}
 	}
@@ -197,9 +204,9 @@ func (c *Choice) reachable(v *warrenv1.Volume, nodes []*warrenv1.Node) bool {
 // whose data is in a volume. `docker compose config` writes such paths. refuseAlias reports whether
 // it has refused f.
 func (c *Choice) refuseAlias(f *folder) bool {
-	for _, other := range c.sorted() {
+	for _, other := range c.knownBySource.around(f.candidates[0]) {
 		source := cmp.Or(other.GetSource(), other.source.GetSource())
-		if rest, inside := within(source, f.candidates[0]); inside && other.GetKind() == inVolume && (rest == "" || other.GetPath() != ".") {
+		if rest, _ := within(source, f.candidates[0]); other.GetKind() == inVolume && (rest == "" || other.GetPath() != ".") {
 			c.refuse(f, "alias", "%s is in %s of this stack, whose data is in the volume %s: write the path relative to the Compose file",
 				f.GetPath(), other.GetPath(), other.GetVolume())
 			return true
@@ -265,8 +272,8 @@ func (c *Choice) fromClient(f *folder) {
 // leavesVolume reports whether a path changes from a volume to files that travel. The user must ask
 // for this, and all its mounts must be read-only. The volume and its data are not deleted.
 func (c *Choice) leavesVolume(f *folder) bool {
-	if f.GetKind() != inVolume || f.subpath != "" || f.writable() || !f.source.GetExists() ||
-		slices.ContainsFunc(c.used, func(inner *folder) bool { return inner != f && inner.volume == f.volume }) || c.containsWritable(f) {
+	if f.GetKind() != inVolume || f.subpath != "" || f.writable() || !f.source.GetExists() || c.containsWritable(f) ||
+		slices.ContainsFunc(c.usedAt.inside(f.GetPath()), func(inner *folder) bool { return inner != f && inner.volume == f.volume }) {
 		return false
 	}
 	if named := f.source.GetChoice() == travels && !f.source.GetMustExist(); named || f.source.GetChoice() == travels && !c.mayBeWritten(f) {
@@ -279,9 +286,9 @@ func (c *Choice) leavesVolume(f *folder) bool {
 // volumeFor returns the innermost volume of the stack that contains a relative path, or nil. It ignores
 // a volume without data that the files no longer mount, because no deploy would update the path in it.
 func (c *Choice) volumeFor(f *folder) (best *warrenv1.Volume) {
-	for _, v := range c.volumes {
+	for _, v := range c.ownedAt.around(f.GetPath()) {
 		name := v.GetSpec().GetFolder().GetPath()
-		if _, inside := within(name, f.GetPath()); !inside || !c.owns(v.GetSpec()) || len(name) < len(best.GetSpec().GetFolder().GetPath()) {
+		if len(name) < len(best.GetSpec().GetFolder().GetPath()) {
 			continue
 		}
 		root := c.folder(name)
@@ -295,8 +302,8 @@ func (c *Choice) volumeFor(f *folder) (best *warrenv1.Volume) {
 
 // otherVolume returns the volume that a path had before it changed between a file and a folder, or nil.
 func (c *Choice) otherVolume(f *folder) *warrenv1.Volume {
-	for _, v := range c.volumes {
-		if root := v.GetSpec().GetFolder(); c.owns(v.GetSpec()) && root.GetPath() == f.GetPath() && root.GetFile() == f.source.GetFile() {
+	for _, v := range c.ownedAt.around(f.GetPath()) {
+		if root := v.GetSpec().GetFolder(); root.GetPath() == f.GetPath() && root.GetFile() == f.source.GetFile() {
 			return v
 		}
 	}
@@ -314,10 +321,7 @@ func (c *Choice) written(f *folder) bool { return c.answers.Written[f.volume.Get
 
 // containsWritable reports whether a service writes to a folder inside f.
 func (c *Choice) containsWritable(f *folder) bool {
-	return slices.ContainsFunc(c.used, func(inner *folder) bool {
-		_, inside := within(f.GetPath(), inner.GetPath())
-		return inside && inner.writable()
-	})
+	return slices.ContainsFunc(c.usedAt.inside(f.GetPath()), (*folder).writable)
 }
 
 // addVolume gives a folder a new volume.
@@ -336,7 +340,7 @@ func (c *Choice) addVolume(f *folder, root *warrenv1.VolumeFolder) {
 	}
 	c.warnOfOtherStack(f)
 	v := &warrenv1.Volume{Spec: &warrenv1.VolumeSpec{Name: name, Labels: map[string]string{specs.StackLabel: c.Stack}, Folder: root}}
-	c.volumes = append(c.volumes, v)
+	c.listVolume(v)
 	c.attach(f, v)
 }
 
@@ -358,22 +362,48 @@ func (c *Choice) adopt(f *folder, root *warrenv1.VolumeFolder, v *warrenv1.Volum
 	v = proto.CloneOf(v)
 	v.Spec.Folder, v.Spec.Labels = root, map[string]string{specs.StackLabel: c.Stack}
 	maps.Copy(v.Spec.Labels, spec.GetLabels())
-	c.volumes = append(c.volumes, v)
+	c.listVolume(v)
 	return c.attach(f, v)
 }
 
 func (c *Choice) nameTaken(name string) bool { return c.s.VolumeByName(name) != nil || c.inUse(name) }
 
 // inUse reports whether a service, a schedule, the request or a folder has a volume with this name.
-func (c *Choice) inUse(name string) bool {
-	for range requests.VolumeUsers(c.s, name) {
-		return true
+func (c *Choice) inUse(name string) bool { return c.volumeNames[name] || c.isMounted(name) }
+
+// mountedVolumes returns a function that reports whether a service or a schedule mounts a volume.
+func mountedVolumes(s state.Snapshot) func(name string) bool {
+	type template struct {
+		*warrenv1.Mount
+		service string
 	}
-	if requests.NotScheduled(c.s, reach.Volume, name) != nil {
-		return true
+	read := sync.OnceValues(func() (names map[string]bool, templates []template) {
+		names = map[string]bool{}
+		for service := range s.ServicesFrom("") {
+			for _, m := range mountsOf(service.GetSpec()) {
+				if specs.IsNamedVolume(m) && strings.Contains(m.GetSource(), "{{") {
+					templates = append(templates, template{m, service.GetSpec().GetName()})
+				} else if specs.IsNamedVolume(m) {
+					names[m.GetSource()] = true
+				}
+			}
+		}
+		for schedule := range s.Schedules() {
+			for _, use := range reach.Of(s, schedule.GetSpec()) {
+				if use.Kind == reach.Volume && use.Mode != reach.Indirect { // a backup does not mount it
+					names[use.Name] = true
+				}
+			}
+		}
+		return names, templates
+	})
+	return func(name string) bool {
+		names, templates := read()
+		return names[name] || slices.ContainsFunc(templates, func(t template) bool {
+			_, uses := specs.UsesVolume(t.Mount, t.service, name)
+			return uses
+		})
 	}
-	return slices.ContainsFunc(c.volumes, func(v *warrenv1.Volume) bool { return v.GetSpec().GetName() == name }) ||
-		slices.ContainsFunc(c.Spec.GetVolumes(), func(v *warrenv1.VolumeSpec) bool { return v.GetName() == name })
 }
 
 // Write adds the records of the folders and their new volumes to a transaction. It returns the names

@@ -50,20 +50,17 @@ func (c *Choice) checkNewFile(f *folder) {
 }
 
 // refuseUnknown refuses a relative path whose data is in a volume that only a node knows, as after the
-// restore of an older backup of the cluster. It reports whether there is such a volume.
+// restore of an older backup of the cluster. `unknown` contains such volumes. It reports whether it has
+// refused the path.
 func (c *Choice) refuseUnknown(f *folder, unknown []*warrenv1.VolumeCopy) bool {
-	if choice := f.source.GetChoice(); f.volume != nil || choice == onNode || choice == undecided && f.GetKind() == onNode {
+	choice := f.source.GetChoice()
+	if len(unknown) == 0 || f.volume != nil || choice == onNode || choice == undecided && f.GetKind() == onNode {
 		return false
 	}
-	for _, copied := range unknown {
-		if _, inside := within(copied.GetUnknown().GetFolder().GetPath(), f.GetPath()); inside {
-			c.refuse(f, "unknown", "node %s has data for %s in the volume %s, which the cluster does not know: use it with "+
-				"`warrenctl volume adopt %[3]s`, or delete it with `warrenctl volume rm %[3]s`",
-				c.s.Hostname(copied.GetNodeId()), f.GetPath(), copied.GetUnknown().GetName())
-			return true
-		}
-	}
-	return false
+	c.refuse(f, "unknown", "node %s has data for %s in the volume %s, which the cluster does not know: use it with "+
+		"`warrenctl volume adopt %[3]s`, or delete it with `warrenctl volume rm %[3]s`",
+		c.s.Hostname(unknown[0].GetNodeId()), f.GetPath(), unknown[0].GetUnknown().GetName())
+	return true
 }
 
 // preferWritten gives each folder the volume with its data. A path has two volumes if it has changed between

@@ -71,7 +71,7 @@ func (c *Choice) follow(f *folder, had *warrenv1.Mount) {
 // services were removed.
 func (c *Choice) inheritMoved(open []*folder, claimed map[string]bool) {
 	earlier := bindsOf(c.s, c.Stack)
-	for _, f := range c.sorted() {
+	for _, f := range sorted(c.knownAt.values) {
 		if f.GetInherited() {
 			earlier = append(earlier, bind{source: f.GetNodePath()})
 		}
@@ -79,21 +79,27 @@ func (c *Choice) inheritMoved(open []*folder, claimed map[string]bool) {
 	for _, f := range c.used {
 		claimed[f.source.GetSource()] = true
 	}
-	deployed := programs(c.s, c.Stack, c.Spec)
+	deployed := map[string]bool{}
+	for _, p := range programs(c.s, c.Stack, c.Spec) {
+		deployed[p.name] = true
+	}
+	byEnding := bindsByEnding(earlier, open)
 	for _, f := range slices.Backward(open) { // ./conf/data before ./data
 		if f.GetKind() != undecided {
 			continue
 		}
-		i := slices.IndexFunc(earlier, func(b bind) bool { return b.source == f.source.GetSource() })
+		binds := byEnding[f.source.GetSource()]
+		i := slices.IndexFunc(binds, func(b bind) bool { return b.source == f.source.GetSource() })
 		exact := i >= 0
 		if !exact {
-			i = slices.IndexFunc(earlier, func(b bind) bool { return !claimed[b.source] && ending(f.GetPath()) != "" && f.mayBe(b.source) })
+			binds = byEnding[ending(f.GetPath())]
+			i = slices.IndexFunc(binds, func(b bind) bool { return !claimed[b.source] && f.mayBe(b.source) })
 		}
 		if i < 0 {
 			continue
 		}
-		b := earlier[i]
-		if !exact && b.program != "" && !c.Prune && !slices.ContainsFunc(deployed, func(p program) bool { return p.name == b.program }) {
+		b := binds[i]
+		if !exact && b.program != "" && !c.Prune && !deployed[b.program] {
 			c.refuse(f, "unclear", "%s may be the folder %s, which %s mounts from the nodes: if so, deploy with --folder %[1]s=%[2]s, "+
 				"otherwise with --folder %[1]s=%[4]s", f.GetPath(), b.source, b.program, f.otherwise())
 			continue
@@ -101,6 +107,24 @@ func (c *Choice) inheritMoved(open []*folder, claimed map[string]bool) {
 		claimed[b.source] = true
 		f.bind(b.source)
 	}
+}
+
+// bindsByEnding returns the binds whose sources end with the source or the ending of one of the folders.
+func bindsByEnding(binds []bind, folders []*folder) map[string][]bind {
+	all := map[string][]bind{}
+	for _, f := range folders {
+		all[f.source.GetSource()], all[ending(f.GetPath())] = nil, nil
+	}
+	for _, b := range binds {
+		for start := range len(b.source) {
+			if rest := b.source[start:]; start == 0 || rest[0] == '/' {
+				if found, wanted := all[rest]; wanted {
+					all[rest] = append(found, b)
+				}
+			}
+		}
+	}
+	return all
 }
 
 // otherwise returns the value of --folder that ignores where earlier deploys have found the folder.
@@ -167,13 +191,13 @@ func Remove(s state.Snapshot, t *state.Transaction, stack string) {
 	if !s.Knows(&warrenv1.Folder{}) {
 		return
 	}
-	recorded := map[string]bool{}
+	recorded, found := map[string]bool{}, foundSources(s, stack)
 	for f := range s.Folders(stack) {
 		recorded[f.GetNodePath()], recorded[f.GetPath()] = true, true
 		// Files that travel can have a volume from earlier deploys. Without a record, they would return to it.
 		if f.GetNodePath() == "" && s.VolumeByName(cmp.Or(f.GetVolume(), volumeName(stack, f.GetPath()))) == nil {
 			t.Delete(f)
-		} else if f.GetKind() == undecided && wasFound(s, stack, f.GetNodePath()) {
+		} else if f.GetKind() == undecided && found[f.GetNodePath()] {
 			state.Update(t, f, func(after *warrenv1.Folder) { after.Kind = onNode })
 		}
 	}

@@ -2,6 +2,7 @@ package folderops
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/cuemby/warren/internal/manager/rules/placement"
@@ -21,18 +22,37 @@ const (
 )
 
 func (c *Choice) presence(n *warrenv1.Node, at string) presence {
-	answer := c.answers.Paths[n.GetMeta().GetId()]
-	switch {
-	case answer == nil || !slices.Contains(c.answers.Asked, at):
-		return unknown
-	case answer.GetUnmounted()[at] != "":
-		return unmounted
-	case slices.Contains(answer.GetPaths(), at):
-		return absent
-	case hasFolders(n) && !slices.Contains(answer.GetOccupied(), at): // older agents do not report it
-		return vacant
+	return c.presences[n.GetMeta().GetId()][at]
+}
+
+// presencesOf returns what the nodes have answered, by the id of the node and then by path.
+func presencesOf(nodes []*warrenv1.Node, answers Answers) map[string]map[string]presence {
+	all := map[string]map[string]presence{}
+	for _, n := range nodes {
+		answer := answers.Paths[n.GetMeta().GetId()]
+		if answer == nil {
+			continue
+		}
+		has, usual := make(map[string]presence, len(answers.Asked)), vacant
+		if !hasFolders(n) { // older agents do not report which folders have files
+			usual = occupied
+		}
+		for _, at := range answers.Asked {
+			has[at] = usual
+		}
+		set := func(paths []string, p presence) {
+			for _, at := range paths {
+				if has[at] != unknown {
+					has[at] = p
+				}
+			}
+		}
+		set(answer.GetOccupied(), occupied)
+		set(answer.GetPaths(), absent)
+		set(slices.Collect(maps.Keys(answer.GetUnmounted())), unmounted)
+		all[n.GetMeta().GetId()] = has
 	}
-	return occupied
+	return all
 }
 
 func hasFolders(n *warrenv1.Node) bool {
@@ -159,9 +179,8 @@ func (f *folder) isOn(n *warrenv1.Node) bool { return slices.Contains(f.GetNodes
 
 // createdInside reports whether a node has a path only because a deploy has created a folder in it.
 func (c *Choice) createdInside(n *warrenv1.Node, at string) bool {
-	return slices.ContainsFunc(c.volumes, func(v *warrenv1.Volume) bool {
-		_, inside := within(at, v.GetSpec().GetFolder().GetNodePath())
-		return inside && c.s.VolumeCopy(v.GetMeta().GetId(), n.GetMeta().GetId()) != nil
+	return slices.ContainsFunc(c.createdAt.inside(at), func(v *warrenv1.Volume) bool {
+		return c.s.VolumeCopy(v.GetMeta().GetId(), n.GetMeta().GetId()) != nil
 	})
 }
 

@@ -12,13 +12,9 @@ import (
 // warnOfOtherStack adds a warning if another stack has a volume for the same folder of the user's computer.
 // With Compose, both would see the same files, and a stack could be renamed without a loss of data.
 func (c *Choice) warnOfOtherStack(f *folder) {
-	for _, v := range c.volumes {
-		stack, root := v.GetSpec().GetLabels()[specs.StackLabel], v.GetSpec().GetFolder()
-		if !c.StackUser && stack != c.Stack && root.GetNodePath() == "" && c.s.Folder(stack, root.GetPath()).GetSource() == f.source.GetSource() {
-			c.warn(f, "%s does not get the data that stack %s has for the same folder: to copy it, run `warrenctl volume backup %s`, "+
-				"and restore the backup", f.GetPath(), stack, v.GetSpec().GetName())
-			return
-		}
+	if v := c.ofOtherStacks[f.source.GetSource()].GetSpec(); v != nil && !c.StackUser {
+		c.warn(f, "%s does not get the data that stack %s has for the same folder: to copy it, run `warrenctl volume backup %s`, "+
+			"and restore the backup", f.GetPath(), v.GetLabels()[specs.StackLabel], v.GetName())
 	}
 }
 
@@ -31,10 +27,10 @@ func (c *Choice) foreign(f *folder) []*folder {
 	}
 	var mounted, all []*folder
 	var hosts []string
-	for _, v := range c.volumes {
+	for _, v := range c.createdAt.inside(f.GetNodePath()) {
 		spec := v.GetSpec()
-		rest, inside := within(f.GetNodePath(), spec.GetFolder().GetNodePath())
-		if !inside || rest == "" || requests.InStack(spec, c.Stack) {
+		rest, _ := within(f.GetNodePath(), spec.GetFolder().GetNodePath())
+		if rest == "" || requests.InStack(spec, c.Stack) {
 			continue
 		}
 		inner := &folder{volume: v, Folder: &warrenv1.Folder{

@@ -104,7 +104,15 @@ func (c *Choice) Missing(m *warrenv1.Mount) string {
 	if c == nil {
 		return problem
 	}
-	for _, f := range c.used {
+	if c.byBindSource == nil {
+		c.byBindSource = map[string][]*folder{}
+		for _, f := range c.used {
+			for _, source := range []string{f.source.GetSource(), f.GetNodePath()} {
+				c.byBindSource[source] = append(c.byBindSource[source], f)
+			}
+		}
+	}
+	for _, f := range c.byBindSource[bindSource(m)] {
 		switch {
 		case f.refused && f.source.GetSource() == bindSource(m):
 			return ""

@@ -12,7 +12,7 @@ import (
 )
 
 // Files provides the content of relative paths. Both functions return the name of the secret that
-// contains the files.
+// contains the files. Rewrite takes the files of each path only once.
 type Files struct {
 	// Send takes the files from the client. If `owners` is set, they keep their owners. Each of the
 	// mount points is an empty folder or file in the result.
@@ -32,9 +32,14 @@ const (
 // Rewrite returns the content of the deploy with the mounts that result from the choice.
 func (c *Choice) Rewrite(files Files) (*warrenv1.StackSpec, error) {
 	content := map[string]string{} // the names of secrets, by the paths of folders
+	nested := 0
 	for _, f := range c.used {
 		f.nested = c.inner(f)
 		f.nested = append(f.nested, c.foreign(f)...)
+		if nested += len(f.mounts) * len(f.nested); nested > maxNested {
+			return nil, refusal.NotPossible("the folders inside %s and other mounted folders need too many mounts: the limit is 10,000; "+
+				"mount either the outer folder, or those inside it", f.GetPath())
+		}
 		for _, f := range append([]*folder{f}, f.nested...) {
 			if _, done := content[f.root()]; done || f.refused {
 				continue
@@ -46,12 +51,8 @@ func (c *Choice) Rewrite(files Files) (*warrenv1.StackSpec, error) {
 			content[f.root()] = name
 		}
 	}
-	replaced, nested := map[*warrenv1.Mount]replacement{}, 0
+	replaced := map[*warrenv1.Mount]replacement{}
 	for _, f := range c.used {
-		if nested += len(f.mounts) * len(f.nested); nested > maxNested {
-			return nil, refusal.NotPossible("the folders inside %s and other mounted folders need too many mounts: the limit is 10,000; "+
-				"mount either the outer folder, or those inside it", f.GetPath())
-		}
 		for _, m := range f.mounts {
 			if !f.refused {
 				replaced[m.Mount] = replacement{f, m.kept}
@@ -106,10 +107,11 @@ func (c *Choice) content(f *folder, files Files) (string, error) {
 		}
 		return files.Send(f.GetPath(), f.GetKind() == inVolume, mountPoints)
 	}
-	part := slices.IndexFunc(c.used, func(part *folder) bool { return part.root() == f.GetPath() && part.source.GetExists() })
+	parts := c.usedAt.inside(f.GetPath())
+	part := slices.IndexFunc(parts, func(part *folder) bool { return part.root() == f.GetPath() && part.source.GetExists() })
 	switch {
 	case f.source == nil && part >= 0 && !c.written(f):
-		c.warn(c.used[part], "%s is not updated, because it is in the volume for %s: mount this folder, too", c.used[part].GetPath(), f.GetPath())
+		c.warn(parts[part], "%s is not updated, because it is in the volume for %s: mount this folder, too", parts[part].GetPath(), f.GetPath())
 	case f.source == nil || exists:
 	case name == "" && f.GetKind() == travels:
 		c.refuse(f, "missing", "%s does not exist here, and the cluster no longer has its files: deploy from a computer that has them", f.GetPath())
@@ -125,8 +127,8 @@ func (c *Choice) inner(f *folder) (all []*folder) {
 	if f.GetKind() == omitted || f.GetKind() == onNode && specs.IsSystemPath(f.GetNodePath()) {
 		return nil
 	}
-	for _, other := range c.sorted() {
-		if rest, inside := within(f.GetPath(), other.GetPath()); !inside || rest == "" || other.refused {
+	for _, other := range sorted(c.knownAt.inside(f.GetPath())) {
+		if other.GetPath() == f.GetPath() || other.refused {
 			continue
 		}
 		switch {

@@ -1,8 +1,6 @@
 package folderops
 
 import (
-	"slices"
-
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -26,6 +24,7 @@ func unlisted(s state.Snapshot, stack string, spec *warrenv1.StackSpec) (all []*
 	if len(byPath) == 0 {
 		return nil
 	}
+	paths, sources := map[string]bool{}, map[string]bool{} // of the result
 	for _, p := range programs(s, stack, spec) {
 		for _, m := range mountsOf(p.spec) {
 			source, had := bindSource(m), p.had(m)
@@ -34,10 +33,8 @@ func unlisted(s state.Snapshot, stack string, spec *warrenv1.StackSpec) (all []*
 				f = was
 			}
 			moved := bindSource(had) != "" && bindSource(had) != source // the user has chosen another folder of the nodes
-			listed := func(other *warrenv1.FolderSource) bool {
-				return other.GetPath() == f.GetPath() || other.GetSource() == source
-			}
-			if f != nil && source != "" && !moved && !specs.IsDockerMount(m) && !slices.ContainsFunc(all, listed) {
+			if f != nil && source != "" && !moved && !specs.IsDockerMount(m) && !paths[f.GetPath()] && !sources[source] {
+				paths[f.GetPath()], sources[source] = true, true
 				all = append(all, &warrenv1.FolderSource{Path: f.GetPath(), Source: source, MustExist: true})
 			}
 		}

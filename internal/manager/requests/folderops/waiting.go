@@ -1,11 +1,8 @@
 package folderops
 
 import (
-	"slices"
-
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
-	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // wait leaves a source as a bind mount although no node is known to have it, because the user allows the
@@ -19,21 +16,24 @@ func (c *Choice) wait(f *folder, at string) {
 // stillWaits reports whether the tasks have waited for a folder since the last deploy, and have never
 // found it. Users of a stack keep the mount, because they cannot ask the nodes.
 func (c *Choice) stillWaits(f *folder) bool {
-	return !c.StackUser && f.stored != nil && f.stored.GetKind() == undecided && !wasFound(c.s, c.Stack, f.stored.GetNodePath())
+	return !c.StackUser && f.stored != nil && f.stored.GetKind() == undecided && !c.foundSources()[f.stored.GetNodePath()]
 }
 
-// wasFound reports whether a task of a stack has started with a bind mount of a path.
-func wasFound(s state.Snapshot, stack, source string) bool {
+// foundSources returns the sources of the bind mounts with which tasks of a stack have started.
+func foundSources(s state.Snapshot, stack string) map[string]bool {
+	found := map[string]bool{}
 	for service := range s.ServicesFrom("") {
 		if !requests.InStack(service.GetSpec(), stack) {
 			continue
 		}
 		for task := range s.TasksByService(service.GetMeta().GetId()) {
-			mounts := s.Revision(task.GetServiceId(), task.GetRevision()).GetTask().GetContainer().GetMounts()
-			if task.GetStatus().GetStartedAt() != nil && slices.ContainsFunc(mounts, func(m *warrenv1.Mount) bool { return bindSource(m) == source }) {
-				return true
+			if task.GetStatus().GetStartedAt() == nil {
+				continue
+			}
+			for _, m := range s.Revision(task.GetServiceId(), task.GetRevision()).GetTask().GetContainer().GetMounts() {
+				found[bindSource(m)] = true
 			}
 		}
 	}
-	return false
+	return found
 }

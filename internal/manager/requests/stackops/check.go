@@ -146,21 +146,26 @@ func (p *stackPlan) missingDirectories(ctx context.Context, nodes []*warrenv1.No
 			}
 			for _, n := range nodes {
 				if id := n.GetMeta().GetId(); rules.Admits(n) {
-					source.nodes = append(source.nodes, id)
-					if !slices.Contains(paths[id], source.path) {
-						paths[id] = append(paths[id], source.path)
-					}
+					source.nodes, paths[id] = append(source.nodes, id), append(paths[id], source.path)
 				}
 			}
 			sources = append(sources, source)
 		}
 	}
-	missing := p.handler.findPaths(ctx, nodes, paths, pathsTimeout)
+	for id := range paths {
+		slices.Sort(paths[id])
+		paths[id] = slices.Compact(paths[id])
+	}
+	missing := map[string][]string{} // sorted, by node
+	for id, answer := range p.handler.findPaths(ctx, nodes, paths, pathsTimeout) {
+		missing[id] = slices.Sorted(slices.Values(answer.GetPaths()))
+	}
 	var all []reason.Problem
 	for _, source := range sources {
 		absent, exists := 0, false
 		for _, id := range source.nodes {
-			if answer, answered := missing[id]; slices.Contains(answer.GetPaths(), source.path) {
+			answer, answered := missing[id]
+			if _, lacks := slices.BinarySearch(answer, source.path); lacks {
 				absent++
 			} else if answered {
 				exists = true

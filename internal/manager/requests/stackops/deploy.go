@@ -33,8 +33,8 @@ type deployment struct {
 	// values contains a value for each secret in spec.secrets. A rollback leaves this field empty:
 	// it uses stored values, and spec.secrets contains the numbers of their versions.
 	values []stackValue
-	// digests identify the files beside the Compose files.
-	digests []*warrenv1.FilesDigest
+	// digests identify the files beside the Compose files, by path.
+	digests map[string][]byte
 	// answers are what the nodes have reported about the folders.
 	answers folderops.Answers
 	// allowWaiting is set if the deploy is accepted although its tasks must wait for a node.
@@ -100,7 +100,10 @@ func (h *Handler) DeployStack(ctx context.Context, req *warrenv1.DeployStackRequ
 	}
 	d := &deployment{
 		stack: req.GetName(), spec: req.GetSpec(), values: values, prune: req.GetPrune(), part: req.GetPart(),
-		versions: req.GetVersions(), overrides: req.GetOverrides(), digests: req.GetFiles(), allowWaiting: req.GetAllowWaiting(),
+		versions: req.GetVersions(), overrides: req.GetOverrides(), digests: map[string][]byte{}, allowWaiting: req.GetAllowWaiting(),
+	}
+	for _, files := range req.GetFiles() {
+		d.digests[files.GetPath()] = files.GetSha256()
 	}
 	plan, err := h.deploy(ctx, d, req.GetDryRun())
 	if err != nil {

@@ -35,6 +35,9 @@ type stackPlan struct {
 	unstored     []unstoredValue
 	// files are the paths beside the Compose files whose content the deploy needs.
 	files []*warrenv1.FilesPlan
+	// touched contains the objects of the first `counted` operations of the transaction: see touch.
+	touched map[state.Key]bool
+	counted int
 	// choice is nil if the deploy has no folders to decide about.
 	choice  *folderops.Choice
 	folders []*warrenv1.FolderPlan
@@ -62,6 +65,7 @@ func (h *Handler) plan(ctx context.Context, s state.Snapshot, t *state.Transacti
 	p := &stackPlan{deployment: d, handler: h, before: s, transaction: t, newValues: map[specs.SecretVersion]stackValue{}, content: &warrenv1.StackSpec{
 		ExternalVolumes: d.spec.GetExternalVolumes(), ReplicasInFiles: d.spec.GetReplicasInFiles(),
 	}}
+	p.touched = map[state.Key]bool{}
 	if d.rollbackOf != 0 {
 		if err := p.restoreFolders(); err != nil {
 			return nil, err

@@ -75,12 +75,11 @@ func (p *stackPlan) warnOfLostFiles(secretID string, content []byte) {
 }
 
 // planFiles gives the content of a path beside the Compose files to a secret, and returns the name of
-// the secret. FilesPlan explains the parameters. It must be called before predict.
+// the secret. FilesPlan explains the parameters. It must be called before predict, and only once
+// for each path.
 func (p *stackPlan) planFiles(ctx context.Context, path string, owners bool, mountPoints []string) (string, error) {
 	stack := p.deployment.stack
 	name := specs.FilesName(stack, path)
-	if slices.ContainsFunc(p.files, func(f *warrenv1.FilesPlan) bool { return f.GetName() == name }) {
-		return name, nil
 	}
 	id := specs.SecretID(specs.FilesKind, name)
 	existing := p.before.Secret(id)
@@ -88,13 +87,8 @@ func (p *stackPlan) planFiles(ctx context.Context, path string, owners bool, mou
 		return "", refusal.NotPossible("the name for the files of %s is taken, and %s: choose another path", path, ownedBy(existing.GetSpec()))
 	}
 	plan := &warrenv1.FilesPlan{Path: path, Name: name, Owners: owners, MountPoints: mountPoints}
-	value := &filesValue{stack: stack, blobs: p.handler.Blobs}
+	value := &filesValue{stack: stack, sha256: p.digests[path], blobs: p.handler.Blobs}
 	p.files = append(p.files, plan)
-	for _, d := range p.digests {
-		if d.GetPath() == path {
-			value.sha256 = d.GetSha256()
-		}
-	}
 	if value.sha256 == nil && existing != nil {
 		// Assume that the files are the same. The user may lack the right to change them.
 		content, err := p.handler.Authority.OpenSecret(p.before, id, specs.CurrentVersion(existing).GetNumber())
@@ -103,11 +97,12 @@ func (p *stackPlan) planFiles(ctx context.Context, path string, owners bool, mou
 		return p.keepFiles(path), err
 	}
 	spec := &warrenv1.SecretSpec{Kind: specs.FilesKind, Name: name, Labels: p.labelled(map[string]string{specs.FilesPathLabel: path})}
+	earlier := len(p.unstored)
 	version, err := p.planSecret(ctx, existing, spec, stackValue{files: value})
 	if err != nil {
 		return "", err
 	}
-	plan.Missing = slices.ContainsFunc(p.unstored, func(v unstoredValue) bool { return v.secretID == id && v.content == nil })
+	plan.Missing = slices.ContainsFunc(p.unstored[earlier:], func(v unstoredValue) bool { return v.content == nil })
 	p.content.Secrets = append(p.content.Secrets, &warrenv1.StackSecret{Spec: spec, Version: version})
 	return name, nil
 }
@@ -121,7 +116,7 @@ func (p *stackPlan) keepFiles(path string) string {
 		return ""
 	}
 	kept := &warrenv1.StackSecret{Spec: secret.GetSpec(), Version: specs.CurrentVersion(secret).GetNumber()}
-	p.content.Secrets = union(p.content.GetSecrets(), []*warrenv1.StackSecret{kept}, secretIDOf)
+	p.content.Secrets = append(p.content.Secrets, kept)
 	return name
 }
 

@@ -43,9 +43,10 @@ func (h *Handler) askAboutFolders(ctx context.Context, s state.Snapshot, d *depl
 	if choice := newChoice(ctx, s, d); choice != nil {
 		answers.Asked, volumes = choice.Paths(), choice.Volumes()
 	} else if d.rollbackOf != 0 {
+		seen := map[*warrenv1.Volume]bool{nil: true}
 		for _, m := range stackMounts(d.spec) {
-			if v := s.VolumeByName(m.GetSource()); specs.IsFolderVolume(m) && v != nil && !slices.Contains(volumes, v) {
-				volumes = append(volumes, v)
+			if v := s.VolumeByName(m.GetSource()); specs.IsFolderVolume(m) && !seen[v] {
+				volumes, seen[v] = append(volumes, v), true
 			}
 		}
 	}

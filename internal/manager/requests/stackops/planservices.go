@@ -280,13 +280,13 @@ func (p *stackPlan) touch(touched *state.Transaction) {
 	if touched.Len() == 0 {
 		return
 	}
-	written := map[state.Key]bool{}
-	for _, op := range p.transaction.Message().GetOperations() {
+	for _, op := range p.transaction.Message().GetOperations()[p.counted:] {
 		key, _ := state.Target(op)
-		written[key] = true
+		p.touched[key] = true
 	}
+	p.counted = p.transaction.Len()
 	for _, op := range touched.Message().GetOperations() {
-		if key, _ := state.Target(op); !written[key] {
+		if key, _ := state.Target(op); !p.touched[key] {
 			p.transaction.Message().Operations = append(p.transaction.Message().GetOperations(), op)
 		}
 	}

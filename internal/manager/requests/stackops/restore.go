@@ -55,9 +55,13 @@ func contentAfter(s state.Snapshot, deploy *warrenv1.StackDeploy) *warrenv1.Stac
 
 // union returns `all`, and the objects of `more` whose names are not in it.
 func union[T any](all, more []T, name func(T) string) []T {
+	has := map[string]bool{}
+	for _, o := range all {
+		has[name(o)] = true
+	}
 	for _, o := range more {
-		if !slices.ContainsFunc(all, func(other T) bool { return name(other) == name(o) }) {
-			all = append(all, o)
+		if !has[name(o)] {
+			all, has[name(o)] = append(all, o), true
 		}
 	}
 	return all
