@@ -3,6 +3,7 @@
 //
 // A limit for the bytes is not enough: two bytes can describe a struct of 200. So the package also
 // counts the values of a document before a decoder creates them. Start with ReadAll and CheckJSON.
+// FindExcess limits the time for the checks of a decoded message.
 package inputlimit
 
 import (

@@ -13,6 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/inputlimit"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/model/reason"
 	"github.com/cuemby/warren/internal/trust/access"
 	"github.com/cuemby/warren/internal/trust/caller"
 )
@@ -81,6 +83,29 @@ func checkBinary(encoded []byte, message proto.Message) error {
 
 func checkJSON(encoded []byte, _ proto.Message) error {
 	return inputlimit.CheckJSON(encoded, "the request")
+}
+
+// countEntries is the step that refuses a message with too many entries in a list or a map. It precedes
+// the steps that read the entries, including protovalidate.
+func countEntries(next connect.ServerFunc) connect.ServerFunc {
+	return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
+		return next(ctx, spec, countingStream{stream})
+	}
+}
+
+type countingStream struct{ connect.ServerStream }
+
+// Receive implements connect.ServerStream.
+func (s countingStream) Receive(message any) error {
+	if err := s.ServerStream.Receive(message); err != nil {
+		return err
+	}
+	if m, ok := message.(proto.Message); ok {
+		if e := inputlimit.FindExcess(m); e != nil {
+			return connectError(refusal.Invalid(reason.NewProblem(e.Rule, e.Text(), e.Field)))
+		}
+	}
+	return nil
 }
 
 // briefValidator returns only the first mistake of a large request.

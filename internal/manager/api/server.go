@@ -163,12 +163,13 @@ func New(o Options) (http.Handler, error) {
 		guard(permission.recognize),                 // Is the caller still a member or a user?
 		permission.memberStreams,                    // The same check, for each message of a stream.
 		ownNode,                                     // An agent can open a session only for its own node.
+		countEntries,                                // No later step reads a list that is too long.
 		permission.ownStacks,                        // Some users may only use their own stacks.
 		remediesForRole,                             // Remedies say whom to ask for commands that the caller may not run.
 		validation,
 	)
 	// A dry run passes the steps above as a call of its own. The planned request then passes these.
-	plans := connect.NewServer(guard(permission.check), permission.ownStacks, validation)
+	plans := connect.NewServer(guard(permission.check), countEntries, permission.ownStacks, validation)
 	register(o, plans, &explainService{})
 	register(o, server, &explainService{
 		store: o.Store, log: o.Events, routes: routesHandler(o), membership: o.Membership, plans: plans,

@@ -53,6 +53,10 @@ func (e *entry) near(path ...string) Position {
 	return e.Position
 }
 
+// mostSearched is the length of the longest list in which item searches. Callers ask for each item, so
+// the time grows with the square of the length.
+const mostSearched = 256
+
 // item returns the position of one part of e: in a mapping, of the key with this name; in a list,
 // of the last item that contains the text. If there is no such part, it returns the position of e.
 func (e *entry) item(text string) Position {
@@ -61,6 +65,9 @@ func (e *entry) item(text string) Position {
 	}
 	if found := e.at(text); found != nil {
 		return found.Position
+	}
+	if len(e.items) > mostSearched {
+		return e.Position
 	}
 	for _, item := range slices.Backward(e.items) {
 		if item.mentions(text) {

@@ -9,6 +9,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/cuemby/warren/internal/inputlimit"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -18,6 +19,21 @@ func (k Key) each(root *entry, found func(*entry)) {
 	root.match(strings.Split(k.Path, "."), found)
 	if below, ok := strings.CutPrefix(k.Path, "services.*."); ok {
 		root.match(strings.Split("services.*.pre_start.[]."+below, "."), found)
+	}
+}
+
+// limitSteps refuses too many steps of pre_start before compose-go copies the keys of the service to
+// each of them. The method check counts all other lists, and the steps of the merged files.
+func (r *reader) limitSteps(f *file) {
+	limit := inputlimit.MaxEntries(new(warrenv1.TaskSpec).ProtoReflect().Descriptor().Fields().ByName("pre_start"))
+	for _, name := range f.root.at("services").children() {
+		service := f.root.at("services", name)
+		if steps := service.at("pre_start"); len(steps.list()) > limit {
+			excess := inputlimit.Excess{Count: len(steps.list()), Limit: limit}
+			r.problem(steps.Position, "service %s: pre_start: %s", name, excess.Text())
+			steps.remove()
+			delete(service.keys, "pre_start")
+		}
 	}
 }
 
@@ -74,9 +90,9 @@ func (s *serviceConverter) commands(key string, hooks []types.ServiceHook) (all 
 }
 
 // containerOnly converts the keys that services and steps have in common. compose-go has copied the
-// service's values to its steps, so it drops the notes and problems that were reported before.
+// service's values to its steps, so it drops the problems that were reported before.
 func (s *serviceConverter) containerOnly(at *entry, container *types.ContainerSpec) *warrenv1.ServiceSpec {
-	notes, problems := len(s.notes), len(s.problems)
+	problems := len(s.problems)
 	from := &types.ServiceConfig{ContainerSpec: *container}
 	s.resolve(at, from)
 	*container = from.ContainerSpec
@@ -96,7 +112,7 @@ func (s *serviceConverter) containerOnly(at *entry, container *types.ContainerSp
 	c.resources()
 	c.attachments()
 	c.logging()
-	s.notes, s.problems = withoutRepeated(s.notes, notes), withoutRepeated(s.problems, problems)
+	s.problems = withoutRepeated(s.problems, problems)
 	return c.spec
 }
 

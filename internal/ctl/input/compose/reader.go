@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -46,6 +45,7 @@ type reader struct {
 
 	problems []Problem
 	notes    []Note
+	noted    map[Note]bool
 	broken   map[Position]bool   // lines with a problem
 	unset    map[Position]string // the variable without a value that a line uses, such as $A or ${A}
 	values   int                 // the number of values so far
@@ -112,14 +112,17 @@ func (r *reader) counted(lookup func(string) (string, bool)) func(string) (strin
 
 func (r *reader) note(at Position, key, format string, args ...any) {
 	n := Note{at, key, fmt.Sprintf(format, args...)}
-	if !slices.Contains(r.notes, n) {
-		r.notes = append(r.notes, n)
+	if !r.noted[n] {
+		r.notes, r.noted[n] = append(r.notes, n), true
 	}
 }
 
 // newReader reads the variables: those of the caller, and those of .env or Options.EnvFiles.
 func newReader(o Options) *reader {
-	r := &reader{options: o, variables: types.NewMapping(o.Env), broken: map[Position]bool{}, unset: map[Position]string{}, files: map[string]*file{}}
+	r := &reader{
+		options: o, variables: types.NewMapping(o.Env), files: map[string]*file{},
+		noted: map[Note]bool{}, broken: map[Position]bool{}, unset: map[Position]string{},
+	}
 	for pattern, convert := range loader.ToOptions(&types.ConfigDetails{}, nil).Interpolate.TypeCastMapping {
 		r.casts = append(r.casts, cast{pattern.Parts(), convert})
 	}
@@ -359,6 +362,7 @@ func (r *reader) read(name, path, dir string, variables types.Mapping) *file {
 		r.problem(start, "the file contains no services: write them below the key services")
 		return nil
 	}
+	r.limitSteps(f)
 	r.validate(f)
 	r.references(f)
 	return f

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/cuemby/warren/internal/ctl/input/specflags"
+	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/model/logdriver"
 	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -78,9 +79,23 @@ func (c *converter) service(key string, from *types.ServiceConfig) {
 	if schedule != nil {
 		s.finishSchedule(schedule)
 	}
+	s.check()
+}
+
+// check reports the values of the spec that cannot work on any node.
+func (s *serviceConverter) check() {
+	if e := inputlimit.FindExcess(s.spec); e != nil {
+		field := s.path + "." + e.Field
+		at, key := s.stack.Position(field), cmp.Or(nearest(s.stack.keys, field), e.Field)
+		if len(s.from.Tmpfs) > len(s.from.Volumes) && e.Field == "task.container.mounts" {
+			at, key = s.at.near("tmpfs"), "tmpfs" // both keys add mounts
+		}
+		s.wrong(at, "%s: %s", key, e.Text())
+		return
+	}
 	for _, p := range specs.Check(s.spec) {
 		field := s.path + "." + p.Field
-		c.problem(c.stack.Position(field), "service %s: %s", key, c.stack.Describe(field, p.Message))
+		s.wrong(s.stack.Position(field), "%s", s.stack.Describe(field, p.Message))
 	}
 }
 

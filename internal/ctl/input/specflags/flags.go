@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -288,6 +289,9 @@ func (f *flags) update(spec *warrenv1.ServiceSpec) error {
 
 // check refuses new values that cannot work on any node, and names their flags.
 func check(before, spec *warrenv1.ServiceSpec) error {
+	if e := inputlimit.FindExcess(spec); e != nil {
+		return errors.New(FlagOf("spec."+e.Field) + ": " + e.Text())
+	}
 	var wrong []string
 	for _, p := range specs.CheckChange(before, spec) {
 		wrong = append(wrong, FlagOf("spec."+p.Field)+": "+p.Message)

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/trust/access"
 	"github.com/cuemby/warren/internal/trust/caller"
@@ -200,7 +201,10 @@ func (o *recordedStream) Send(message any) error {
 
 func (e *entry) asked(message any) {
 	if m, ok := message.(proto.Message); ok {
-		e.what, e.reach = subjectOf(m), reachOf(m)
+		// A request with too many entries is refused. Its reach can cost the square of its size.
+		if e.what = subjectOf(m); inputlimit.FindExcess(m) == nil {
+			e.reach = reachOf(m)
+		}
 		e.deploy, _ = m.(*warrenv1.DeployStackRequest)
 	}
 }
