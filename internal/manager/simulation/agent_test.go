@@ -30,6 +30,7 @@ const (
 	badImage   = "bad"   // cannot be pulled
 	sickImage  = "sick"  // runs, but soon becomes unhealthy
 	onceImage  = "once"  // ends with exit code 0 after some seconds
+	longImage  = "long"  // ends with exit code 0 after half an hour
 )
 
 // sickWithin limits how long a program of sickImage runs before it becomes unhealthy. Programs of
@@ -552,6 +553,8 @@ func (a *agent) program(machine context.Context, t *local, kind string) (stop, f
 		runs = a.between(time.Millisecond, 2*time.Second)
 	case kind == onceImage:
 		runs = a.between(time.Millisecond, 8*time.Second)
+	case kind == longImage:
+		runs = 30 * time.Minute
 	}
 	change, end := time.NewTimer(changes), time.NewTimer(runs)
 	defer change.Stop()
@@ -571,7 +574,7 @@ func (a *agent) program(machine context.Context, t *local, kind string) (stop, f
 		case final := <-t.killed:
 			return false, final, false
 		case <-end.C:
-			return false, false, kind == onceImage
+			return false, false, kind == onceImage || kind == longImage
 		case <-machine.Done():
 			return false, false, false
 		}

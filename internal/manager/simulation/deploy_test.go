@@ -531,9 +531,52 @@ func completes(other string) func(*warrenv1.Service) {
 	}
 }
 
+func TestDefaultDeadlineWaitsForLongMigration(t *testing.T) {
+	for name, job := range map[string]bool{"service": false, "job": true} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, 3, func(t *testing.T, w *world) {
+				w.shop(job)
+				w.neverBeforeMigration()
+				w.add(statetest.Replicated("front", 1, image(goodImage+":0")))
+				w.expect("the front", w.converged("front"))
+				w.change("front", func(s *warrenv1.Service) {
+					s.Spec.DependsOn = []*warrenv1.Dependency{{Service: "web", Condition: warrenv1.DependencyCondition_DEPENDENCY_CONDITION_HEALTHY}}
+				})
+				w.deploy(map[string]string{"migrate": longImage + ":1", "web": goodImage + ":1", "front": goodImage + ":1"})
+				time.Sleep(29 * time.Minute)
+				for _, id := range []string{"web", "front"} {
+					w.expect("the wait", w.rolloutReason(id, warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE))
+				}
+				time.Sleep(5 * time.Minute)
+				w.expect("the release", w.converged("migrate", "web", "front"))
+				if s := w.store.Snapshot(); s.Service("front").GetRevision() != 2 {
+					t.Errorf("the update has failed:\n%s", account(s, s.Service("front")))
+				}
+			})
+		})
+	}
+}
+
+func TestDefaultDeadlineEndsWaitForCrashingMigration(t *testing.T) {
+	withCluster(t, 3, func(_ *testing.T, w *world) {
+		w.shop(false)
+		w.change("migrate", func(s *warrenv1.Service) {
+			s.Spec.Task.Restart.Condition = warrenv1.RestartCondition_RESTART_CONDITION_ON_FAILURE
+			s.Spec.Update = &warrenv1.UpdatePolicy{ProgressDeadline: durationpb.New(24 * time.Hour)}
+		})
+		w.deploy(map[string]string{"migrate": crashImage + ":1", "web": goodImage + ":1"})
+		time.Sleep(11 * time.Minute)
+		if err := w.rolloutReason("web", warrenv1.ReasonCode_REASON_CODE_ROLLOUT_DEPENDENCY_FAILED)(); err != nil {
+			w.t.Error(err)
+		}
+	})
+}
+
 func TestLongMigrationIsNotStopped(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, w *world) {
-		w.shop(false)
+		w.shop(false, func(s *warrenv1.Service) { // a deadline that the user has set includes the migration
+			s.Spec.Update = &warrenv1.UpdatePolicy{ProgressDeadline: durationpb.New(10 * time.Minute)}
+		})
 		w.neverBeforeMigration()
 		w.deploy(map[string]string{"migrate": goodImage + ":endless", "web": goodImage + ":1"})
 		w.expect("the wait", w.rolloutReason("web", warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE))

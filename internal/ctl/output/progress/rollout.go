@@ -210,7 +210,7 @@ func (t *Tracker) holding() bool {
 }
 
 // awaitsOther reports whether a new service waits for another service that exists and has no
-// problem, or whether a rollout waits for another service, which its progress deadline limits.
+// problem, or whether a rollout waits for another service. The managers decide when that wait fails.
 func (t *Tracker) awaitsOther() bool {
 	if t.waitCode() == warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE {
 		return true

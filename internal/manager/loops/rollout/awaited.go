@@ -7,10 +7,14 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/manager/rules/progress"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/model/reason"
+	"github.com/cuemby/warren/internal/model/specs"
+	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -33,7 +37,7 @@ func (v *survey) await(failures map[uint64]string) *warrenv1.Service {
 		})
 	}
 	why := &warrenv1.RolloutReason{Dependency: wait.Reason(v.snapshot)}
-	if !wait.Failed && !v.elapsed(r.GetAdvancedAt(), v.policy.ProgressDeadline) {
+	if !wait.Failed && !v.waitedTooLong() {
 		return v.withReason(reasonOf(warrenv1.ReasonCode_REASON_CODE_ROLLOUT_AWAITS_SERVICE, why))
 	}
 	if !wait.Failed {
@@ -42,6 +46,35 @@ func (v *survey) await(failures map[uint64]string) *warrenv1.Service {
 	v.nameTask(why, wait.Task)
 	// Even with the failure action continue, the new revision must not run without its dependency.
 	return v.fail(reasonOf(warrenv1.ReasonCode_REASON_CODE_ROLLOUT_DEPENDENCY_FAILED, why), 0, failures)
+}
+
+// waitedTooLong reports whether the wait for other services has reached the progress deadline. The
+// default deadline does not run while a migration does, also one that the service awaits through
+// others. It starts again when a migration has succeeded, but not after a failed attempt: a migration
+// that is restarted without limit would otherwise delay the rollout forever.
+func (v *survey) waitedTooLong() bool {
+	since := v.service.GetRollout().GetAdvancedAt().AsTime()
+	if v.service.GetSpec().GetUpdate().GetProgressDeadline() == nil {
+		for _, p := range specs.Prerequisites(v.service, v.snapshot.ServiceByName) {
+			if !p.Migration {
+				continue
+			}
+			for t := range v.snapshot.TasksByService(p.Service.GetMeta().GetId()) {
+				if v.programRuns(t) {
+					return false
+				}
+				if t.GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_COMPLETE {
+					since = times.Later(since, t.GetMeta().GetUpdatedAt().AsTime())
+				}
+			}
+		}
+	}
+	return v.elapsed(timestamppb.New(since), v.policy.ProgressDeadline)
+}
+
+// programRuns reports whether the program of a task runs now, in any attempt.
+func (v *survey) programRuns(t *warrenv1.Task) bool {
+	return slot.Running(t) && lifecycle.Wanted(t) && !slot.OnDownNode(v.snapshot, t)
 }
 
 // withReason returns the service with another reason for the state of its rollout, or nil if it has
@@ -79,7 +112,7 @@ func (v *survey) countSuccess(s *slot.Slot) {
 		if progress.MustFinish(v.snapshot, v.service, t) {
 			v.earlier = t
 		}
-		v.working = v.working || v.earlier != nil || v.isCurrent(t) && progress.AtWork(t)
+		v.working = v.working || v.earlier != nil || v.isCurrent(t) && (progress.AtWork(t) || v.programRuns(t))
 	}
 	if len(s.Ended) > 0 && s.Ended[0].GetStatus().GetState() == warrenv1.TaskState_TASK_STATE_COMPLETE {
 		v.succeeded[s.Ended[0].GetRevision()]++

@@ -50,8 +50,8 @@ type survey struct {
 	// faulted are the outdated tasks that must not stop now: see slot.RestartFault.
 	faulted []*warrenv1.Task
 	// These fields are set only if the service runs to its end: the number of slots whose last program has
-	// succeeded, by revision; whether a program is in its first attempt; and such a task of an earlier
-	// revision, which must finish first.
+	// succeeded, by revision; whether a program runs; and a task of an earlier revision that is in its
+	// first attempt, and must finish first.
 	succeeded map[uint64]int
 	working   bool
 	earlier   *warrenv1.Task
