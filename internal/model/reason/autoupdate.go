@@ -46,12 +46,12 @@ func UpdateObstacle(o *warrenv1.UpdateObstacle, service string) (problem, remedy
 		return fmt.Sprintf("%s is not installed, because the update of service %s has failed%s", image, other, because),
 			"publish a corrected image; `warrenctl logs " + other + "` shows what has failed"
 	case warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_MIGRATION_NOT_UPDATED:
-		problem = "has no automatic updates"
+		problem = fmt.Sprintf("new images are installed without the migration %s, which has no automatic updates", other)
 		if image != "" {
-			problem = "has no automatic updates that allow " + image
+			problem = fmt.Sprintf("service %s must run first with each new image, but has no automatic updates that allow %s",
+				other, image)
 		}
-		return fmt.Sprintf("service %s must run first with each new image, but %s", other, problem),
-			"give it the same level, and write no digest in its image: `warrenctl service update " + other + " --auto-update`"
+		return problem, "give it the same level, and write no digest in its image: `warrenctl service update " + other + " --auto-update`"
 	case warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_PLATFORM_MISSING:
 		return image + " does not exist for the platforms of all nodes on which the service runs",
 			"wait until it is published for them, or move the tasks: " + update + " --constraint-add`"

@@ -16,26 +16,27 @@ const WrittenByWarren = "warren"
 
 // AutoUpdates returns which newer images are installed automatically, or 0 if none are.
 func AutoUpdates(spec *warrenv1.ServiceSpec) warrenv1.AutoUpdateLevel {
-	if !wantsUpdates(spec) || ImagePinned(spec) {
+	if !WantsUpdates(spec) || ImagePinned(spec) {
 		return 0
 	}
 	return spec.GetAutoUpdate().GetLevel()
 }
 
-func wantsUpdates(spec *warrenv1.ServiceSpec) bool {
+// WantsUpdates reports whether a user has turned automatic updates on, even if a digest suspends them.
+func WantsUpdates(spec *warrenv1.ServiceSpec) bool {
 	return spec.GetAutoUpdate().GetLevel() > warrenv1.AutoUpdateLevel_AUTO_UPDATE_LEVEL_NEVER
 }
 
 // ImagePinned reports whether a digest that a user has written suspends the automatic updates of a service.
 func ImagePinned(spec *warrenv1.ServiceSpec) bool {
 	pinned := spec.GetAutoUpdate().GetPinnedImage()
-	return wantsUpdates(spec) && pinned != "" && pinned == spec.GetTask().GetContainer().GetImage()
+	return WantsUpdates(spec) && pinned != "" && pinned == spec.GetTask().GetContainer().GetImage()
 }
 
 // PinImage records whether an image has a digest as the user has written it, before a client adds one.
 func PinImage(spec *warrenv1.ServiceSpec, written string) {
 	switch {
-	case !wantsUpdates(spec):
+	case !WantsUpdates(spec):
 	case strings.Contains(written, "@"):
 		spec.AutoUpdate.PinnedImage = written
 	case TaggedImage(written) == TaggedImage(spec.GetAutoUpdate().GetPinnedImage()):
@@ -60,7 +61,7 @@ func UpdateObstacles(service *warrenv1.Service) []*warrenv1.UpdateObstacle {
 	case ImagePinned(spec):
 		const pinned = warrenv1.UpdateObstacleCode_UPDATE_OBSTACLE_CODE_PINNED
 		return []*warrenv1.UpdateObstacle{{Code: pinned, Image: spec.GetAutoUpdate().GetPinnedImage()}}
-	case wantsUpdates(spec):
+	case WantsUpdates(spec):
 		all := []*warrenv1.UpdateObstacle{record.GetInstallObstacle(), record.GetCheckObstacle()}
 		return slices.DeleteFunc(all, func(o *warrenv1.UpdateObstacle) bool { return o == nil })
 	}
@@ -132,11 +133,11 @@ func (c *checker) autoUpdate(spec *warrenv1.ServiceSpec) {
 	}
 	const needsLevel = "needs automatic updates: choose with --auto-update which images are installed: tag, patch or minor"
 	switch {
-	case u.GetWindow() != "" && !wantsUpdates(spec):
+	case u.GetWindow() != "" && !WantsUpdates(spec):
 		c.add("auto_update.level", "auto_update.window", needsLevel)
-	case u.GetMinAge().AsDuration() > 0 && !wantsUpdates(spec):
+	case u.GetMinAge().AsDuration() > 0 && !WantsUpdates(spec):
 		c.add("auto_update.level", "auto_update.min_age", needsLevel)
-	case wantsUpdates(spec) && onlyDigest(spec.GetTask().GetContainer().GetImage()):
+	case WantsUpdates(spec) && onlyDigest(spec.GetTask().GetContainer().GetImage()):
 		c.add("auto_update.tag", "auto_update.level", "needs an image with a tag: %s has only a digest, which always names the same image", spec.GetTask().GetContainer().GetImage())
 	}
 }

@@ -47,7 +47,7 @@ func JobKeep(spec *warrenv1.ServiceSpec) (keep time.Duration, forever bool) {
 	if keep := spec.GetJob().GetKeep(); keep != nil {
 		return keep.AsDuration(), false
 	}
-	return DefaultJobKeep, spec.GetLabels()[StackLabel] != "" || wantsUpdates(spec)
+	return DefaultJobKeep, spec.GetLabels()[StackLabel] != "" || WantsUpdates(spec)
 }
 
 // longestWindow is the window of a job's restart policy if the user has not set one. It is longer

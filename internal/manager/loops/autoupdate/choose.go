@@ -1,7 +1,6 @@
 package autoupdate
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -66,7 +65,10 @@ func (u *update) choose(s state.Snapshot, now time.Time) (wake time.Time) {
 			obstacle = o
 		}
 	}
-	u.record.InstallObstacle = u.dated(cmp.Or(notUpdated(s, u.service), obstacle), now)
+	u.record.InstallObstacle = u.dated(obstacle, now)
+	if obstacle == nil && u.record.GetCheckObstacle() == nil { // a warning must not hide a problem
+		u.record.InstallObstacle = notUpdated(s, u.service)
+	}
 	return wake
 }
 

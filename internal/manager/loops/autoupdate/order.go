@@ -33,11 +33,12 @@ func heldBack(s state.Snapshot, u *update, newer *warrenv1.NewerImage, now time.
 	return first
 }
 
-// notUpdated returns an obstacle if a migration of a service has the same repository, but no automatic
-// updates. Users should learn this before there is a newer image.
+// notUpdated returns a warning if a migration of a service has the same repository, but no automatic
+// updates: the service then gets newer images without it. The warning is an obstacle without an image,
+// and causes no alert.
 func notUpdated(s state.Snapshot, service *warrenv1.Service) *warrenv1.UpdateObstacle {
 	for _, p := range specs.Prerequisites(service, s.ServiceByName) {
-		if p.Migration && sameRepository(p.Service, service) && !concerns(p.Service) {
+		if p.Migration && sameRepository(p.Service, service) && !specs.WantsUpdates(p.Service.GetSpec()) {
 			return &warrenv1.UpdateObstacle{Code: migrationNotUpdated, Service: p.Service.GetSpec().GetName()}
 		}
 	}
@@ -64,9 +65,9 @@ func (p prerequisite) holds(newer *warrenv1.NewerImage, now time.Time) (warrenv1
 	shares := sameRepository(p.Service, p.of.service)
 	own, wanted := tagOf(imageOf(p.Service)), tagOf(newer.GetImage())
 	switch {
-	case shares && p.hasReached(newer):
+	case shares && p.hasReached(newer), !specs.WantsUpdates(p.Service.GetSpec()):
 		return noObstacle, ""
-	case shares && p.Migration && !concerns(p.Service):
+	case shares && p.Migration && specs.ImagePinned(p.Service.GetSpec()):
 		return migrationNotUpdated, ""
 	case shares && p.Migration && allows(warrenv1.AutoUpdateLevel_AUTO_UPDATE_LEVEL_MINOR, own, wanted):
 		// Both have the same image, so the migration must have succeeded with exactly this one.

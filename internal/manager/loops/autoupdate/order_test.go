@@ -91,14 +91,13 @@ func TestServiceNeverAheadOfMigration(t *testing.T) {
 		migration []edit
 		want      warrenv1.UpdateObstacleCode
 	}{
-		"not yet its turn":     {nil, awaitsService},
-		"checked too early":    {[]edit{offered(old, "", now)}, awaitsService},
-		"never checked":        {[]edit{func(s *warrenv1.Service) { s.ImageUpdates = nil }}, awaitsService},
-		"window":               {[]edit{atNight}, awaitsService},
-		"minimum age":          {[]edit{minAge(time.Minute)}, awaitsService},
-		"failed":               {[]edit{failed}, dependencyFailed},
-		"no automatic updates": {[]edit{func(s *warrenv1.Service) { s.Spec.AutoUpdate, s.ImageUpdates = nil, nil }}, migrationNotUpdated},
-		"pinned":               {[]edit{func(s *warrenv1.Service) { specs.PinImage(s.GetSpec(), old) }}, migrationNotUpdated},
+		"not yet its turn":  {nil, awaitsService},
+		"checked too early": {[]edit{offered(old, "", now)}, awaitsService},
+		"never checked":     {[]edit{func(s *warrenv1.Service) { s.ImageUpdates = nil }}, awaitsService},
+		"window":            {[]edit{atNight}, awaitsService},
+		"minimum age":       {[]edit{minAge(time.Minute)}, awaitsService},
+		"failed":            {[]edit{failed}, dependencyFailed},
+		"pinned":            {[]edit{func(s *warrenv1.Service) { specs.PinImage(s.GetSpec(), old) }}, migrationNotUpdated},
 		"lower level": {[]edit{func(s *warrenv1.Service) {
 			s.Spec.AutoUpdate.Level = warrenv1.AutoUpdateLevel_AUTO_UPDATE_LEVEL_TAG
 		}}, migrationNotUpdated},
@@ -170,10 +169,17 @@ func TestMigrationBehindAnotherService(t *testing.T) {
 	expectHeld(t, store, "outside the migration's window", awaitsService)
 }
 
-func TestMigrationWithoutUpdatesReportedBeforeNewerImage(t *testing.T) {
-	store := shop(t, func(s *warrenv1.Service) { s.Spec.AutoUpdate = nil })
+func TestMigrationWithoutUpdatesOnlyWarns(t *testing.T) {
+	store := shop(t, func(s *warrenv1.Service) { s.Spec.AutoUpdate, s.ImageUpdates = nil, nil })
 	change(t, store, "web", offered(old, "", now))
 	expectHeld(t, store, "without a newer image", migrationNotUpdated)
+	if at := obstacle(store, "web").GetAlertAt(); at != nil {
+		t.Errorf("the warning sends an alert at %v", at.AsTime())
+	}
+	change(t, store, "web", offered(old, newer, now))
+	if run(t, store, "web", now); image(store, "web") != newer || image(store, "migrate") != old {
+		t.Errorf("web has %s, and its migration %s: %v", image(store, "web"), image(store, "migrate"), obstacle(store, "web"))
+	}
 }
 
 func TestDatabaseGoesFirst(t *testing.T) {
