@@ -15,7 +15,8 @@ import (
 const mirrorExample = "x-warren: {mirrored: true, size: 20G}"
 
 // mirrorSize reads x-warren of a volume. It returns the size of a mirrored volume, and otherwise 0. It
-// reports all keys that it does not understand, because a volume must never stay plain by mistake.
+// warns of all keys that it does not understand, because a volume must never stay plain unnoticed. Only
+// the key mirrored can make the file invalid: earlier versions ignored x-warren here.
 func (c *converter) mirrorSize(key string, v types.VolumeConfig) int64 {
 	extension := v.Extensions["x-warren"]
 	if extension == nil {
@@ -29,40 +30,37 @@ func (c *converter) mirrorSize(key string, v types.VolumeConfig) int64 {
 		}
 		return 0
 	}
-	valid := true
+	at := func(name string) Position { return c.root.near("volumes", key, "x-warren", name) }
 	wrong := func(name, format string, args ...any) {
-		c.problem(c.root.near("volumes", key, "x-warren", name), "volume %s: %s", key, fmt.Sprintf(format, args...))
-		valid = false
+		c.problem(at(name), "volume %s: %s", key, fmt.Sprintf(format, args...))
 	}
 	settings, isMapping := extension.(map[string]any)
 	if !isMapping {
-		wrong("", "x-warren must be a mapping, such as %s", mirrorExample)
+		c.note(at(""), "x-warren", "volume %s is not mirrored: x-warren must be a mapping, such as %s", key, mirrorExample)
 	}
-	var mirrored bool
-	var size specflags.DiskSize
+	_, chosen := settings["mirrored"]
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
-		var err error
-		switch text := fmt.Sprint(settings[name]); name { // variables have made text of some values
-		case "mirrored":
-			if mirrored, err = strconv.ParseBool(text); err != nil {
-				wrong(name, "mirrored must be true or false, not %q", text)
-			}
-		case "size":
-			if settings[name] == nil || text == "" {
-				continue // reported below as a missing size
-			}
-			if err = size.UnmarshalText([]byte(text)); err != nil {
-				wrong(name, "%s", err)
-			}
-		default:
-			wrong(name, "x-warren has no key %s: write for example %s", name, mirrorExample)
+		switch {
+		case name == "size" && !chosen:
+			c.note(at(name), name, "volume %s is not mirrored, so its size has no effect: add mirrored: true", key)
+		case name != "size" && name != "mirrored":
+			c.note(at(name), name, "volume %s: x-warren has no key %s, so it has no effect: write for example %s",
+				key, name, mirrorExample)
 		}
 	}
-	switch _, chosen := settings["mirrored"]; {
-	case !valid:
-	case !chosen && size > 0:
-		wrong("size", "only mirrored volumes have a size: add mirrored: true")
+	text := fmt.Sprint(settings["mirrored"]) // variables have made text of some values
+	mirrored, notBool := strconv.ParseBool(text)
+	var size specflags.DiskSize
+	var notSize error
+	if given := settings["size"]; given != nil && given != "" {
+		notSize = size.UnmarshalText(fmt.Append(nil, given))
+	}
+	switch {
+	case chosen && notBool != nil:
+		wrong("mirrored", "mirrored must be true or false, not %q", text)
 	case !mirrored: // mirrored: ${MIRRORED} lets one file serve clusters with and without mirrors
+	case notSize != nil:
+		wrong("size", "%s", notSize)
 	case size == 0:
 		wrong("mirrored", "a mirrored volume needs a size: write for example %s", mirrorExample)
 	case bool(v.External):
@@ -76,7 +74,7 @@ func (c *converter) mirrorSize(key string, v types.VolumeConfig) int64 {
 	return 0
 }
 
-// misplacedMirrors reports x-warren in the mounts of a service, where it would have no effect.
+// misplacedMirrors warns of x-warren in the mounts of a service, where it has no effect.
 func (c *converter) misplacedMirrors(name string, service types.ServiceConfig) {
 	for _, v := range service.Volumes {
 		extensions := []types.Extensions{v.Extensions}
@@ -85,8 +83,8 @@ func (c *converter) misplacedMirrors(name string, service types.ServiceConfig) {
 		}
 		for _, e := range extensions {
 			if settings, _ := e["x-warren"].(map[string]any); settings["mirrored"] != nil {
-				c.problem(c.root.at("services", name, "volumes").item(v.Target),
-					"service %s: mirrored is a setting of a volume, not of a mount: write %s below the volume in the top-level key volumes",
+				c.note(c.root.at("services", name, "volumes").item(v.Target), "mirrored",
+					"service %s: mirrored has no effect in a mount: write %s below the volume in the top-level key volumes",
 					name, mirrorExample)
 			}
 		}

@@ -1,6 +1,7 @@
 package compose_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -15,6 +16,7 @@ func TestComposeMirroredVolume(t *testing.T) {
 		`{x-warren: {mirrored: "${UNSET:-true}", size: "1.5GiB"}}`:    3 << 29,
 		`{x-warren: {mirrored: true, size: 1073741824}}`:              1 << 30,
 		`{x-warren: {mirrored: "${UNSET:-false}", size: 1073741824}}`: 0,
+		`{x-warren: {mirrored: true, size: 1G, backup: daily}}`:       1 << 30,
 		`{x-warren: {}}`: 0,
 	} {
 		got := load(t, write(t, map[string]string{"compose.yaml": withVolume + volume})).Spec.GetVolumes()[0]
@@ -36,26 +38,40 @@ func TestComposeOverrideGrowsMirroredVolume(t *testing.T) {
 
 func TestComposeMirrorMistakes(t *testing.T) {
 	const mirrored = "x-warren: {mirrored: true, size: 1G}"
-	const inMount = "volumes: {data: {}}\nservices: {db: {image: postgres, volumes: [{type: volume, source: data, target: /d, " + mirrored + "}]}}"
 	for file, want := range map[string]string{
 		withVolume + `{x-warren: {mirrored: true}}`:                                  "compose.yaml:3: volume data: a mirrored volume needs a size",
-		withVolume + `{x-warren: {size: 1G}}`:                                        "add mirrored: true",
-		withVolume + `{x-warren: {mirror: true, size: 1G}}`:                          "has no key mirror",
 		withVolume + `{x-warren: {mirrored: 2, size: 1G}}`:                           "true or false",
 		withVolume + `{x-warren: {mirrored: true, size: big}}`:                       `"big" is not a size`,
 		withVolume + `{x-warren: {mirrored: true, size: 20}}`:                        "64",
 		withVolume + `{mirrored: true}`:                                              "below the name of the volume",
 		withVolume + `{x-warren: {mirrored: true, size: }}`:                          "needs a size",
-		withVolume + `{x-warren: mirrored}`:                                          "must be a mapping",
 		withVolume + `{external: true, ` + mirrored + `}`:                            "warrenctl volume mirror data",
 		withVolume + `{name: "d-{{.Task.Slot}}", ` + mirrored + `}`:                  "template",
 		withVolume + `{driver_opts: {type: tmpfs, device: tmpfs}, ` + mirrored + `}`: "mirrored",
 		"volumes: {data: {}}\nservices: {db: {image: postgres, " + mirrored + "}}":   "mirrored",
-		inMount: "not of a mount",
 	} {
 		_, err := compose.Load(t.Context(), write(t, map[string]string{"compose.yaml": file}))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", file, err, want)
+		}
+	}
+}
+
+// Version 0.3.0 has deployed these files.
+func TestComposeIgnoredVolumeSettingsWarn(t *testing.T) {
+	const inMount = "volumes: {data: {}}\nservices: {db: {image: postgres, volumes: " +
+		"[{type: volume, source: data, target: /d, x-warren: {mirrored: true, size: 1G}}]}}"
+	for file, want := range map[string]string{
+		withVolume + `{x-warren: {backup: daily}}`:          "has no key backup",
+		withVolume + `{x-warren: {mirror: true, size: 1G}}`: "has no key mirror",
+		withVolume + `{x-warren: {size: big}}`:              "add mirrored: true",
+		withVolume + `{x-warren: mirrored}`:                 "must be a mapping",
+		inMount:                                             "no effect in a mount",
+	} {
+		stack := load(t, write(t, map[string]string{"compose.yaml": file}))
+		notes := fmt.Sprintf("%#v", stack.Notes)
+		if !strings.Contains(notes, want) || stack.Spec.GetVolumes()[0].GetMirrored() {
+			t.Errorf("%s: got %v with the warnings %s, want %q", file, stack.Spec.GetVolumes(), notes, want)
 		}
 	}
 }
