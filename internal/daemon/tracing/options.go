@@ -56,7 +56,7 @@ func (o Options) url() (*url.URL, error) {
 	const form = "it must be http://HOST:PORT or https://HOST:PORT, such as http://127.0.0.1:4318"
 	u, err := url.Parse(o.Endpoint)
 	switch {
-	case outbound.AmbiguousURL(o.Endpoint):
+	case outbound.BrokenLogin(o.Endpoint):
 		return nil, errors.New(outbound.EscapeLogin)
 	case err != nil: // err contains the URL, which may have a password
 		return nil, errors.New(form)

@@ -119,7 +119,8 @@ func TestInvalidTraceOptionsRefused(t *testing.T) {
 			t.Errorf("%+v: %v", c.options, err)
 		}
 	}
-	for _, endpoint := range []string{"", "http://host:4318", "https://host/", "http://[::1]:4318/otlp/", "http://host:4318/v1/traces"} {
+	for _, endpoint := range []string{"", "http://host:4318", "https://host/", "http://[::1]:4318/otlp/", "http://host:4318/v1/traces",
+		"http://host:4318/team@eu", "https://user:password@traces.test/team@eu"} {
 		if err := (tracing.Options{Endpoint: endpoint}).Validate(); err != nil {
 			t.Errorf("%q: %v", endpoint, err)
 		}

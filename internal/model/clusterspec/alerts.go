@@ -71,8 +71,7 @@ func CheckReceiverValue(r *warrenv1.AlertReceiver, value []byte) string {
 		}
 	default:
 		u, err := url.Parse(text)
-		// Without a login, an @ after the host and its port is probably a part of the path.
-		if outbound.AmbiguousURL(text) && (err != nil || u.User != nil) {
+		if outbound.BrokenLogin(text) {
 			return "the URL is ambiguous: " + outbound.EscapeLogin
 		}
 		if err != nil && (strings.HasPrefix(text, "https://") || strings.HasPrefix(text, "http://")) {

@@ -107,7 +107,10 @@ func checkAcme(a *warrenv1.AcmeSettings) []reason.Problem {
 // which is useful for tests, needs no TLS.
 func IsSecureURL(text string) bool {
 	u, err := url.Parse(text)
-	if err != nil || u.Hostname() == "" || u.User != nil || u.Fragment != "" || outbound.AmbiguousURL(text) {
+	if err != nil || u.Hostname() == "" || u.User != nil || u.Fragment != "" {
+		return false
+	}
+	if outbound.AmbiguousURL(text) && !strings.Contains(u.Host, ".") { // such as https://user:12/34@example.com
 		return false
 	}
 	addr, err := netip.ParseAddr(u.Hostname())

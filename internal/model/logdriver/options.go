@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/docker/go-units"
 	"golang.org/x/net/http/httpguts"
@@ -70,12 +71,11 @@ func (o Options) Size(name string, usual int) int {
 }
 
 // Headers returns the value of a list of HTTP headers such as a=1,b=2. The values can be
-// percent-encoded, as in OTEL_EXPORTER_OTLP_HEADERS. A value whose percent sign begins no valid code
-// stays as it is.
+// percent-encoded, as in OTEL_EXPORTER_OTLP_HEADERS. A value that is not encoded stays as it is.
 func (o Options) Headers(name string) (http.Header, error) {
 	all := http.Header{}
 	for key, value := range o.Pairs(name) {
-		if decoded, err := url.PathUnescape(value); err == nil {
+		if decoded, ok := decodeHeader(value); ok {
 			value = decoded
 		}
 		if !httpguts.ValidHeaderFieldName(key) || !httpguts.ValidHeaderFieldValue(value) {
@@ -84,6 +84,13 @@ func (o Options) Headers(name string) (http.Header, error) {
 		all.Set(key, value)
 	}
 	return all, nil
+}
+
+// decodeHeader decodes a percent-encoded value of a header. It reports false if the value cannot be
+// encoded text, such as 100%, a%0Ab or a%ffb: version 0.3.0 sent each percent sign as it was.
+func decodeHeader(value string) (string, bool) {
+	decoded, err := url.PathUnescape(value)
+	return decoded, err == nil && utf8.ValidString(decoded) && httpguts.ValidHeaderFieldValue(decoded)
 }
 
 // Address is the address of a receiver.
@@ -141,7 +148,7 @@ func address(schemes ...string) func(string) error {
 
 func checkURL(text string) error {
 	u, err := url.Parse(text)
-	if outbound.AmbiguousURL(text) && (err != nil || u.User != nil) { // errors would show a part of the password as the host
+	if outbound.BrokenLogin(text) { // errors would show a part of the password as the host
 		return errors.New("is ambiguous: " + outbound.EscapeLogin)
 	}
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {

@@ -43,6 +43,19 @@ var inLogin = strings.NewReplacer("/", "%2F", "?", "%3F", "#", "%23")
 // inHeaders escapes the characters that Options.Headers would interpret.
 var inHeaders = strings.NewReplacer("%", "%25", ",", "%2C")
 
+// encodePlainHeaders encodes the percent signs in those values of a list of headers that are not encoded.
+// Options.Headers then decodes these values, including the secrets that Fill has escaped in them.
+func encodePlainHeaders(text string) string {
+	pairs := strings.Split(text, ",")
+	for i, pair := range pairs {
+		key, value, _ := strings.Cut(pair, "=")
+		if _, encoded := decodeHeader(placeholder.ReplaceAllString(value, "x")); !encoded {
+			pairs[i] = key + "=" + strings.ReplaceAll(value, "%", "%25")
+		}
+	}
+	return strings.Join(pairs, ",")
+}
+
 // Fill returns the options with the values of secrets and configs. A byte order mark and the line break
 // at the end of a value are left out, because they do not belong to a token. A value in the user name or
 // password of a URL cannot change the URL's host or path, and a value in a header arrives unchanged.
@@ -57,7 +70,7 @@ func (o Options) Fill(value func(Placeholder) string) Options {
 	filled := Options{}
 	for name, text := range o {
 		if name == "otlp-headers" {
-			filled[name] = fill(text, inHeaders.Replace)
+			filled[name] = fill(encodePlainHeaders(text), inHeaders.Replace)
 			continue
 		}
 		// The name in a placeholder can contain the characters that separate the parts of a URL.

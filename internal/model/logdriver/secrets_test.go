@@ -18,3 +18,14 @@ func TestSecretInHeaderArrivesUnchanged(t *testing.T) {
 		t.Errorf("the masked answer is %q", got)
 	}
 }
+
+func TestHeadersThatAreNotEncodedArriveUnchanged(t *testing.T) {
+	for value, want := range map[string]string{
+		"a%20b": "a b", "%C3%A4": "ä", "100%": "100%", "a%0Ab": "a%0Ab", "a%ffb": "a%ffb", `5%{{secret "token"}}`: "5%a%,b",
+	} {
+		filled := Options{"otlp-headers": "X-Key=" + value}.Fill(func(Placeholder) string { return "a%,b" })
+		if headers, err := filled.Headers("otlp-headers"); err != nil || headers.Get("X-Key") != want {
+			t.Errorf("%s: got %v, %v, want %q", value, headers, err, want)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"strings"
 )
 
@@ -56,6 +57,14 @@ func AmbiguousURL(text string) bool {
 	_, rest, _ := strings.Cut(text, "://")
 	end := strings.IndexAny(rest, "/?#")
 	return end >= 0 && strings.ContainsAny(rest[:end], ":@") && strings.Contains(rest[end:], "@")
+}
+
+// BrokenLogin reports whether an ambiguous URL must be refused, because its host is almost certainly a
+// part of a password. A host with a dot or a port, as in https://user:password@example.com/a@b, is
+// taken as it is.
+func BrokenLogin(text string) bool {
+	u, err := url.Parse(text)
+	return AmbiguousURL(text) && (err != nil || u.User != nil && !strings.ContainsAny(u.Host, ".:"))
 }
 
 // RedactURL removes everything that may be a login from a URL, also from an invalid one.

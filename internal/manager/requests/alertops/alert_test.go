@@ -120,7 +120,6 @@ func TestReceiverRulesOfBothCalls(t *testing.T) {
 		receiver     *warrenv1.AlertReceiver
 		value, words string
 	}{
-		{webhook("ops", ""), hookURL, "there is a receiver ops already"},
 		{webhook("Boss!", ""), hookURL, "1 to 63 characters"},
 		{webhook("boss", ""), "", "needs a URL"},
 		{webhook("boss", ""), "example.com/hidden", "needs a URL"},
@@ -151,6 +150,17 @@ func TestReceiverRulesOfBothCalls(t *testing.T) {
 				t.Error("a refused request has written")
 			}
 		})
+	}
+}
+
+func TestEqualNamesOnlyInSettings(t *testing.T) {
+	s := ServeSecrets(t)
+	ops := webhook("ops", createdReceiver(s, "ops", hookURL))
+	_, err := createReceiver(s, webhook("ops", ""), hookURL)
+	Refused(t, err, connect.CodeAlreadyExists, "there is a receiver ops already")
+	s.CreatedSecret(ASecret, "second", hookURL+"2")
+	if err := setReceivers(s, ops, webhook("ops", "second")); err != nil {
+		t.Errorf("version 0.3.0 accepted equal names: %v", err)
 	}
 }
 

@@ -29,7 +29,8 @@ const (
 
 // Admit checks the receivers in the new settings of the cluster, and makes the transaction reserve their
 // secrets for the managers. It accepts all receivers that are stored already: earlier versions had no
-// rules, and such a receiver must not prevent other changes.
+// rules, and such a receiver must not prevent other changes. Receivers may have equal names, as in
+// those versions.
 func Admit(a *authority.Authority, s state.Snapshot, t *state.Transaction, receivers []*warrenv1.AlertReceiver) error {
 	stored := slices.Clone(s.Cluster().GetSpec().GetAlerts())
 	var broken []reason.Problem
@@ -40,9 +41,6 @@ func Admit(a *authority.Authority, s state.Snapshot, t *state.Transaction, recei
 			continue
 		}
 		path := fmt.Sprintf("spec.alerts[%d]", i)
-		if slices.ContainsFunc(receivers, func(other *warrenv1.AlertReceiver) bool { return other != r && other.GetName() == r.GetName() }) {
-			broken = append(broken, reason.NewProblem("alerts", nameTaken(r.GetName()), path, "name"))
-		}
 		broken = append(broken, clusterspec.CheckReceiver(r, path)...)
 		problem, err := checkSecret(a, s, r)
 		if err != nil {
@@ -101,15 +99,12 @@ func checkNew(spec *warrenv1.ClusterSpec, r *warrenv1.AlertReceiver, value []byt
 	case len(broken) > 0:
 		return refusal.Invalid(broken...)
 	case clusterspec.Receiver(spec, r.GetName()) != nil:
-		return refusal.Errorf(refusal.Exists, "%s", nameTaken(r.GetName()))
+		return refusal.Errorf(refusal.Exists,
+			"there is a receiver %s already: choose another name, or run `warrenctl alert rm %[1]s`", r.GetName())
 	case len(spec.GetAlerts()) >= maxReceivers:
 		return refusal.Errorf(refusal.Full, "a cluster is limited to %d receivers: remove one with `warrenctl alert rm`", maxReceivers)
 	}
 	return nil
-}
-
-func nameTaken(name string) string {
-	return fmt.Sprintf("there is a receiver %s already: choose another name, or run `warrenctl alert rm %[1]s`", name)
 }
 
 // secretOf returns the secret that a receiver names, or nil.
