@@ -68,19 +68,19 @@ func Versions(from Packages, m *Machine, names []string) (versions []string, err
 func (folder) Close() error { return nil }
 
 // verify compares the packages with the folder's SHA256SUMS, if it has one. Otherwise, a truncated file
-// would be noticed in the middle of an upgrade.
-func (f folder) verify() error {
+// would be noticed in the middle of an upgrade. It returns the packages that SHA256SUMS does not list.
+func (f folder) verify() (unlisted []string, err error) {
 	content, err := os.ReadFile(filepath.Join(string(f), "SHA256SUMS"))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return nil, nil
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	sums := parseSums(texts.Decode(content))
 	entries, err := os.ReadDir(string(f))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, e := range entries { // SHA256SUMS can list more: users copy only the packages that they need
 		if !fileVersion.MatchString(e.Name()) || !strings.HasPrefix(e.Name(), "warren") {
@@ -89,16 +89,17 @@ func (f folder) verify() error {
 		file := filepath.Join(string(f), e.Name())
 		want, listed := sums[publishedName(e.Name())]
 		if !listed {
-			return fmt.Errorf("%s cannot be verified: the folder's SHA256SUMS has no digest for it", file)
+			unlisted = append(unlisted, e.Name())
+			continue
 		}
 		switch got, err := digest(file); {
 		case err != nil:
-			return err
+			return nil, err
 		case !strings.EqualFold(got, want):
-			return fmt.Errorf("%s is damaged or was changed: its SHA-256 digest is not the one in SHA256SUMS", file)
+			return nil, fmt.Errorf("%s is damaged or was changed: its SHA-256 digest is not the one in SHA256SUMS", file)
 		}
 	}
-	return nil
+	return unlisted, nil
 }
 
 // taggedSum matches a line of `sha256sum --tag`, BSD's sha256 or `openssl sha256`.

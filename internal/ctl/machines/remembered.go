@@ -94,7 +94,7 @@ func reopenFolder(f *warrenv1.PackageFolder) (Packages, error) {
 			}
 		}
 	}
-	if err := folder(f.GetPath()).verify(); err != nil {
+	if _, err := folder(f.GetPath()).verify(); err != nil {
 		return nil, err
 	}
 	return folder(f.GetPath()), nil

@@ -56,7 +56,7 @@ func (s Source) Open(ctx context.Context, wanted string) (Packages, error) {
 	if info, err := os.Stat(s.Packages); err != nil || !info.IsDir() {
 		return nil, failure.Usagef("--packages: %s is neither a folder, nor a URL, nor the word release or repositories", s.Packages)
 	}
-	if err := folder(s.Packages).verify(); err != nil {
+	if _, err := folder(s.Packages).verify(); err != nil {
 		return nil, fmt.Errorf("nothing was changed: %w: copy the packages again, or run `make packages`", err)
 	}
 	return folder(s.Packages), nil

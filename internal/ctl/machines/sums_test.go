@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/cuemby/warren/internal/ctl/output"
 )
 
 func TestFolderVerifiesEveryPackage(t *testing.T) {
@@ -29,8 +31,16 @@ func TestFolderVerifiesEveryPackage(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := folder(dir).verify(); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: got %v, want %q", sums, err, want)
+		var said strings.Builder
+		from, err := OpenSupply(t.Context(), Source{Packages: dir}, "")
+		if err == nil {
+			err = from.Recall(&Session{Streams: &output.Streams{Err: output.Stream{Writer: &said}}}, nil, "")
+		}
+		if err != nil {
+			said.WriteString(err.Error())
+		}
+		if got := said.String(); (err != nil) != (want == "is damaged") || (got == "") != (want == "") || !strings.Contains(got, want) {
+			t.Errorf("%q: got %q with the error %v, want %q", sums, got, err, want)
 		}
 	}
 }

@@ -48,18 +48,24 @@ func OpenSupply(ctx context.Context, flags Source, release string) (*Supply, err
 // Close deletes temporary files on this computer.
 func (p *Supply) Close() { _ = p.Packages.Close() } // at worst, temporary files stay
 
-// Recall opens the source that the cluster remembers, unless the user has given one.
+// Recall opens the source that the cluster remembers, unless the user has given one. It warns of
+// packages in a folder that cannot be verified.
 func (p *Supply) Recall(s *Session, remembered *warrenv1.PackageSource, release string) error {
-	if p.Given || remembered == nil {
-		return nil
+	if !p.Given && remembered != nil {
+		packages, err := Reopen(remembered, release)
+		if err != nil {
+			return fmt.Errorf("the cluster gets its packages from %s, but %s: give a source with --packages, such as `--packages dist` after `make packages`",
+				view.PackageSource(remembered), err.Error())
+		}
+		p.Packages, p.Source = packages, remembered
+		s.Err.Printf("The packages come from %s.", view.PackageSource(remembered))
 	}
-	packages, err := Reopen(remembered, release)
-	if err != nil {
-		return fmt.Errorf("the cluster gets its packages from %s, but %s: give a source with --packages, such as `--packages dist` after `make packages`",
-			view.PackageSource(remembered), err.Error())
+	if f, ok := p.Packages.(folder); ok {
+		unlisted, _ := f.verify() // opening the folder has reported errors
+		for _, name := range unlisted {
+			s.Warn(name + " cannot be verified: the folder's SHA256SUMS has no digest for it")
+		}
 	}
-	p.Packages, p.Source = packages, remembered
-	s.Err.Printf("The packages come from %s.", view.PackageSource(remembered))
 	return nil
 }
 
