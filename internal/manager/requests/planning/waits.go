@@ -8,6 +8,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/progress"
 	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/together"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/model/reason"
@@ -19,12 +20,7 @@ import (
 // which tasks are unavailable already. The state s must already contain the update.
 func Waits(s state.Snapshot, serviceID string) (warnings []string) {
 	service := s.Service(serviceID)
-	isJob := specs.IsJob(service.GetSpec())
-	started := cmp.Or(service.GetRollout().GetTo(), 1)
-	if isJob {
-		started = cmp.Or(service.GetJob().GetRevision(), 1)
-	}
-	if service == nil || started == service.GetRevision() {
+	if !startsRollout(service) {
 		return nil
 	}
 	for t := range s.TasksByService(serviceID) {
@@ -33,10 +29,7 @@ func Waits(s state.Snapshot, serviceID string) (warnings []string) {
 			break
 		}
 	}
-	if t, f := slot.WaitsForFault(s, service); t != nil && !isJob {
-		warnings = append(warnings, "the update "+reason.Text(slot.FaultReason(s, t, f))+
-			"; it waits until this is repaired, unless you give --ignore-unavailable")
-	}
+	warnings = append(warnings, faultWarning(s, service)...)
 	if service.GetReverted() {
 		return warnings
 	}
@@ -60,16 +53,67 @@ func Waits(s state.Snapshot, serviceID string) (warnings []string) {
 	return warnings
 }
 
-// consequence returns what a rollout does about the unavailable tasks, as the end of a warning.
-func consequence(s state.Snapshot, service *warrenv1.Service, missing []*warrenv1.Task) string {
-	away := 0 // a new revision cannot repair these tasks
+// WaitsForNodes returns warnings if the rollout that an update has started waits for nodes. No deadline
+// ends such a wait, so a user who does not follow the rollout would not notice it.
+func WaitsForNodes(s state.Snapshot, serviceID string) []string {
+	service := s.Service(serviceID)
+	if !startsRollout(service) || service.GetOrders().GetOverrides().GetUnavailable() {
+		return nil
+	}
+	warnings := faultWarning(s, service)
+	if service.GetReverted() || specs.IsJob(service.GetSpec()) || !stopsFirst(s, service) || progress.RunsToEnd(s, service) {
+		return warnings
+	}
+	missing := slot.Unavailable(s, service)
+	switch away := countAway(s, missing); {
+	case away == 0:
+	case away == int(specs.Replicas(service.GetSpec())):
+		return append(warnings, describeMissing(s, service, missing)+"; the update waits for a node")
+	case away >= rolloutpolicy.Of(service).Parallelism:
+		return append(warnings, describeMissing(s, service, missing)+
+			"; the update waits, and stops no other task, unless you give --ignore-unavailable")
+	}
+	return warnings
+}
+
+// startsRollout reports whether the current revision of a service, which may be nil, has no rollout or
+// run yet.
+func startsRollout(service *warrenv1.Service) bool {
+	started := service.GetRollout().GetTo()
+	if specs.IsJob(service.GetSpec()) {
+		started = service.GetJob().GetRevision()
+	}
+	return service != nil && cmp.Or(started, 1) != service.GetRevision()
+}
+
+func stopsFirst(s state.Snapshot, service *warrenv1.Service) bool {
+	return rolloutpolicy.StopFirst(service) || together.Of(s, service) != nil
+}
+
+func faultWarning(s state.Snapshot, service *warrenv1.Service) []string {
+	t, f := slot.WaitsForFault(s, service)
+	if t == nil || specs.IsJob(service.GetSpec()) {
+		return nil
+	}
+	return []string{"the update " + reason.Text(slot.FaultReason(s, t, f)) +
+		"; it waits until this is repaired, unless you give --ignore-unavailable"}
+}
+
+// countAway returns how many of the unavailable tasks a new revision cannot repair, because their node
+// is lost.
+func countAway(s state.Snapshot, missing []*warrenv1.Task) (away int) {
 	for _, t := range missing {
 		if in := slot.At(s, t.GetServiceId(), slot.KeyOf(t)); in.LostWithoutRoom() || slot.Silent(s.Node(t.GetNodeId())) {
 			away++
 		}
 	}
-	switch p := rolloutpolicy.Of(service); {
-	case !p.StopFirst:
+	return away
+}
+
+// consequence returns what a rollout does about the unavailable tasks, as the end of a warning.
+func consequence(s state.Snapshot, service *warrenv1.Service, missing []*warrenv1.Task) string {
+	switch p, away := rolloutpolicy.Of(service), countAway(s, missing); {
+	case !stopsFirst(s, service):
 		return ""
 	case away >= p.Parallelism && service.GetOrders().GetOverrides().GetUnavailable():
 		return "; with --ignore-unavailable, the update stops other tasks all the same"

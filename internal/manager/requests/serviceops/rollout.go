@@ -59,7 +59,8 @@ func rollBack(s state.Snapshot, t *state.Transaction, call requests.Call, req *w
 	}
 	res := &warrenv1.RollBackServiceResponse{Service: edited}
 	if after, _, err := s.DryRun(t); err == nil { // otherwise the transaction is refused
-		res.Warnings = planning.Interruption(after, service.GetMeta().GetId(), call.Now)
+		id := service.GetMeta().GetId()
+		res.Warnings = append(planning.WaitsForNodes(after, id), planning.Interruption(after, id, call.Now)...)
 	}
 	return res, nil
 }

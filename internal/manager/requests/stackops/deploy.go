@@ -13,6 +13,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/folderops"
+	"github.com/cuemby/warren/internal/manager/requests/planning"
 	"github.com/cuemby/warren/internal/manager/requests/serviceops"
 	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/mirroring"
@@ -270,6 +271,7 @@ func (h *Handler) deploy(ctx context.Context, d *deployment, dryRun bool) (*stac
 		return nil, err
 	}
 	plan.stack = plan.written(after)
+	plan.warnOfServices(after, planning.WaitsForNodes)
 	return plan, nil
 }
 

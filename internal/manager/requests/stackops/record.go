@@ -133,16 +133,21 @@ func (p *stackPlan) findReplacedTasks() error {
 	return nil
 }
 
-// warnOfWaits adds a warning for each rollout of the deploy that would wait.
+// warnOfWaits adds a warning for each rollout of a dry run that would wait.
 func (p *stackPlan) warnOfWaits() error {
 	after, _, err := p.before.DryRun(p.transaction)
 	if err != nil {
 		return fmt.Errorf("plan stack %s: %w", p.deployment.stack, err)
 	}
+	p.warnOfServices(after, planning.Waits)
+	return nil
+}
+
+// warnOfServices adds the warnings that `find` has for each service in the state after the deploy.
+func (p *stackPlan) warnOfServices(after state.Snapshot, find func(state.Snapshot, string) []string) {
 	for _, service := range p.services {
-		for _, wait := range planning.Waits(after, service.id) {
-			p.warnings = append(p.warnings, service.spec.GetName()+": "+wait)
+		for _, warning := range find(after, service.id) {
+			p.warnings = append(p.warnings, service.spec.GetName()+": "+warning)
 		}
 	}
-	return nil
 }
