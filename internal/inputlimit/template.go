@@ -1,9 +1,12 @@
 package inputlimit
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"regexp"
+	"strconv"
 	"strings"
 	"text/template"
 )
@@ -80,6 +83,45 @@ func (w *TemplateWork) Counted(f func(string) string) func(string) (string, erro
 // wideVerb matches the verbs of printf that can make a short text very long, or repeat an operand.
 var wideVerb = regexp.MustCompile(`%[^a-zA-Z%]*([*\[]|\d{3})`)
 
+// digits matches the widths and precisions in a format of printf, among other numbers.
+var digits = regexp.MustCompile(`\d+`)
+
+// WidePrintf is like the function printf of Functions, but also has large widths and indexes of operands.
+// It counts the largest possible result before it needs the memory.
+func (w *TemplateWork) WidePrintf(format string, values ...any) (string, error) {
+	if !wideVerb.MatchString(strings.ReplaceAll(format, "%%", "")) {
+		return w.printf(format, values...)
+	}
+	width := 0
+	for _, text := range digits.FindAllString(format, -1) {
+		n, _ := strconv.ParseInt(text, 10, 32) // the largest number if the text is too long
+		width = max(width, int(n))
+	}
+	for _, value := range values {
+		switch value := value.(type) {
+		case string:
+		case int: // a width for *
+			width = max(width, min(value, math.MaxInt32), -max(value, -math.MaxInt32))
+		default: // a width applies to each element of a list
+			return "", w.TooLarge
+		}
+	}
+	for range strings.Count(format, "%") {
+		if err := cmp.Or(w.Add(width), w.Count(values...)); err != nil {
+			return "", err
+		}
+	}
+	return w.printf(format, values...)
+}
+
+func (w *TemplateWork) printf(format string, values ...any) (string, error) {
+	if err := cmp.Or(w.Count(format), w.Count(values...)); err != nil {
+		return "", err
+	}
+	result := fmt.Sprintf(format, values...)
+	return result, w.Count(result)
+}
+
 // Functions returns replacements for those functions of text/template that create texts.
 func (w *TemplateWork) Functions() template.FuncMap {
 	limited := func(f func(...any) string) func(...any) (string, error) {
@@ -98,10 +140,7 @@ func (w *TemplateWork) Functions() template.FuncMap {
 			if wideVerb.MatchString(strings.ReplaceAll(format, "%%", "")) {
 				return "", errors.New("printf supports at most 99 as width, and neither * nor [")
 			}
-			if err := w.Count(format); err != nil {
-				return "", err
-			}
-			return limited(func(values ...any) string { return fmt.Sprintf(format, values...) })(values...)
+			return w.printf(format, values...)
 		},
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/cuemby/warren/internal/model/logfilter"
 	"github.com/cuemby/warren/internal/registry/registryhosts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/memorycap"
 )
 
 // startTask writes the files of a task that has the config "large" of 1 MB, and `uses` files from a
@@ -68,14 +69,33 @@ func folders(t *testing.T) io.Reader {
 // largeWindow is a frame of zstd that demands a window of 256 MiB for one byte (RFC 8878, section 3.1.1).
 var largeWindow = []byte{0x28, 0xb5, 0x2f, 0xfd, 0, 18 << 3, 1<<3 | 1, 0, 0, 'x'}
 
+// Version 0.3.0 has stored such services. Their tasks start, and the agent needs little memory for them.
+func TestStoredTemplatesAboveNewerLimits(t *testing.T) {
+	for name, c := range map[string]struct {
+		template string
+		uses     int
+	}{
+		"variables": {strings.Repeat(`{{$a := config "large"}}`, 1000), 1},
+		"branches":  {strings.Repeat("{{if 1}}x{{end}}", 10_001), 1},
+		"sum":       {strings.Repeat(`{{config "large"}}`, 4), 60},
+	} {
+		t.Run(name, func(t *testing.T) {
+			memorycap.Run(t, memoryCap, func(t *testing.T) {
+				if err := startTask(t, c.template, c.uses, nil); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
 func TestInputOfAgent(t *testing.T) {
 	const large = `{{config "large"}}`
 	refuseAll(t, []input{
 		{"result of a template", "the limit is 4 MiB", func(t *testing.T) error { return startTask(t, strings.Repeat(large, 1000), 1, nil) }},
 		{"variables of a template", "the limit is 32 MiB", func(t *testing.T) error {
-			return startTask(t, strings.Repeat(`{{$a := config "large"}}`, 1000), 1, nil)
+			return startTask(t, strings.Repeat(`{{$a := print (config "large")}}`, 1000), 1, nil)
 		}},
-		{"many templates", "the limit is 64 MiB", func(t *testing.T) error { return startTask(t, strings.Repeat(large, 4), 255, nil) }},
 		{"configs in log options", "the limit is 4 MiB", func(t *testing.T) error {
 			return startTask(t, "", 0, map[string]string{"splunk-token": strings.Repeat(large, 900)})
 		}},

@@ -301,7 +301,7 @@ func register(o Options, server *connect.Server, explain *explainService) {
 	warrenv1connect.RegisterRouteServiceHandler(server, routesHandler(o))
 	warrenv1connect.RegisterTaskServiceHandler(server, &taskops.Handler{Store: o.Store})
 	warrenv1connect.RegisterExecServiceHandler(server, &taskops.ExecHandler{Store: o.Store, Exchange: o.Exchange})
-	warrenv1connect.RegisterScheduleServiceHandler(server, &scheduleops.Handler{Store: o.Store, Write: write})
+	warrenv1connect.RegisterScheduleServiceHandler(server, &scheduleops.Handler{Store: o.Store, Write: write, Authority: o.Authority})
 	warrenv1connect.RegisterExplainServiceHandler(server, explain)
 	warrenv1connect.RegisterSystemServiceHandler(server, &systemops.Handler{Store: o.Store, Exchange: o.Exchange})
 	warrenv1connect.RegisterImageServiceHandler(server, images)

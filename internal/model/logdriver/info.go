@@ -4,8 +4,6 @@ import (
 	"regexp"
 	"strings"
 	"time"
-
-	"github.com/cuemby/warren/internal/inputlimit"
 )
 
 // Labels that Docker Swarm gives to containers. Templates and dashboards of its users select services
@@ -79,7 +77,7 @@ func (i Info) ExtraAttributes(rename func(string) string) map[string]string {
 		names := strings.Split(list, ",")
 		var matching *regexp.Regexp
 		if pattern != "" {
-			matching, _ = inputlimit.Regexp(pattern) // Check has refused wrong patterns
+			matching, _ = regexp.Compile(pattern) // Check has refused wrong patterns, and new ones that are too large
 		}
 		for _, name := range names {
 			if value, ok := values[name]; ok {

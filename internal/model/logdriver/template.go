@@ -20,8 +20,9 @@ const (
 )
 
 var (
-	errTooLong     = fmt.Errorf("the result is longer than %d bytes", longestExpansion)
-	errTooMuchWork = fmt.Errorf("its functions handle too much text: the limit is %d MiB", mostWork>>20)
+	errTooLong = fmt.Errorf("the result is longer than %d bytes", longestExpansion)
+	// ErrTooMuchWork is the error of a template that exceeds a limit which version 0.3.0 did not have.
+	ErrTooMuchWork = fmt.Errorf("its functions handle too much text: the limit is %d MiB", mostWork>>20)
 )
 
 // Expand completes a template such as {{.ImageName}}/{{.Name}}.
@@ -82,18 +83,19 @@ func finite(node parse.Node) error {
 
 // functions returns the functions of Docker's templates (daemon/logger/templates), for one execution.
 func functions() template.FuncMap {
-	work := &inputlimit.TemplateWork{Left: mostWork, TooLarge: errTooMuchWork}
+	work := &inputlimit.TemplateWork{Left: mostWork, TooLarge: ErrTooMuchWork}
 	all := work.Functions()
 	maps.Copy(all, template.FuncMap{
 		"json": func(value any) (string, error) {
 			text, err := json.Marshal(value)
 			return string(text), errors.Join(err, work.Add(len(text)))
 		},
-		"split": work.Split,
-		"join":  work.Join,
-		"lower": work.Counted(strings.ToLower),
-		"upper": work.Counted(strings.ToUpper),
-		"title": work.Counted(title),
+		"printf": work.WidePrintf,
+		"split":  work.Split,
+		"join":   work.Join,
+		"lower":  work.Counted(strings.ToLower),
+		"upper":  work.Counted(strings.ToUpper),
+		"title":  work.Counted(title),
 		"pad": func(text string, before, after int) (string, error) {
 			if text == "" {
 				return "", nil

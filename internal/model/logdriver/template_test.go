@@ -11,7 +11,8 @@ import (
 func TestTemplateThatGrowsIsRefused(t *testing.T) {
 	steps := []string{
 		`print $a $a $a $a`, `printf "%s%s%s%s" $a $a $a $a`, `join (split $a "") $a`, `json (json $a)`, `js $a`,
-		`pad $a 4096 4096`, `print . . . . $a`,
+		`pad $a 4096 4096`, `print . . . . $a`, `printf "%[1]s%[1]s%[1]s" $a`, `printf "%9999999s" $a`,
+		`printf "%*s" 1000000 $a`, `printf "%999999v" (split (pad $a 4096 0) "")`,
 	}
 	info := logdriver.Info{ContainerEnv: []string{"A=" + strings.Repeat("x", 100_000)}}
 	for _, step := range steps {
@@ -23,5 +24,21 @@ func TestTemplateThatGrowsIsRefused(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestTemplateWithWidePrintf(t *testing.T) {
+	got, err := logdriver.Info{NodeHostname: "n1"}.Expand(`{{printf "%[1]s/%-100[1]s|" .Hostname}}`)
+	if want := "n1/n1" + strings.Repeat(" ", 98) + "|"; got != want || err != nil {
+		t.Errorf("got %q, %v, want %q", got, err, want)
+	}
+}
+
+func TestStoredPatternAboveLimitSelectsLabels(t *testing.T) {
+	info := logdriver.Info{
+		Config: map[string]string{"labels-regex": strings.Repeat("other|", 1000) + "team"}, ContainerLabels: map[string]string{"team": "a"},
+	}
+	if got := info.ExtraAttributes(nil); got["team"] != "a" {
+		t.Errorf("got %v", got)
 	}
 }

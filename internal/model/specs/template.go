@@ -58,6 +58,15 @@ var templateAction = regexp.MustCompile(`\{\{(-?)\s*(/\*[^*]*\*/|[^{}/][^{}]*?)\
 // templateBranch matches the start of an action that contains other actions.
 var templateBranch = regexp.MustCompile(`\{\{-?\s*(else\s+)?(if|with|range|block)\b`)
 
+// CheckTemplateSize refuses a new template that needs too much memory to parse. Stored templates are
+// exempt, because version 0.3.0 had no such limit.
+func CheckTemplateSize(text string) error {
+	if len(templateBranch.FindAllStringIndex(text, mostTemplateBranches+1)) > mostTemplateBranches {
+		return fmt.Errorf("the template is too large: the limit is %d times {{if}}, {{with}} and {{range}}", mostTemplateBranches)
+	}
+	return nil
+}
+
 // ParseTemplate reads a template. The errors name the line and quote the mistake.
 func ParseTemplate(text string) (*Template, error) { return (&Template{}).parse(text) }
 
@@ -68,9 +77,6 @@ func ParseSecretTemplate(secretID, text string) (*Template, error) {
 }
 
 func (t *Template) parse(text string) (*Template, error) {
-	if len(templateBranch.FindAllStringIndex(text, mostTemplateBranches+1)) > mostTemplateBranches {
-		return nil, fmt.Errorf("the template is too large: the limit is %d times {{if}}, {{with}} and {{range}}", mostTemplateBranches)
-	}
 	// Braces that are not closed are text.
 	if end := strings.LastIndex(text, "}}") + 1; strings.Contains(text[end:], "{{") {
 		text = text[:end] + strings.ReplaceAll(text[end:], "{{", "{{`{{`}}")
@@ -299,12 +305,17 @@ var errTooLarge = fmt.Errorf("the result is too large: the limit is %d MiB", inp
 func templateFunctions(call func(function, argument string) (string, error)) template.FuncMap {
 	work := &inputlimit.TemplateWork{Left: inputlimit.MaxTemplateWork, TooLarge: inputlimit.ErrTooMuchWork}
 	lookup := func(function string) any {
+		known := map[string]string{} // so that thousands of variables with one config share its memory
 		return func(argument string) (string, error) {
+			if value, ok := known[argument]; ok {
+				return value, nil
+			}
 			value, err := call(function, argument)
 			if err != nil {
 				return "", &callError{fmt.Errorf("%s: %w", function, err)}
 			}
-			return value, work.Add(len(value))
+			known[argument] = value
+			return value, nil
 		}
 	}
 	// equal compares values as texts, so that {{eq .Task.Slot 1}} works.

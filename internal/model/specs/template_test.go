@@ -1,6 +1,7 @@
 package specs_test
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 	"testing"
@@ -75,7 +76,7 @@ func TestTemplateErrors(t *testing.T) {
 		strings.Repeat(`{{config "big"}}`, 5):          "too large",
 	} {
 		template, err := specs.ParseTemplate(text)
-		if err == nil {
+		if err = cmp.Or(specs.CheckTemplateSize(text), err); err == nil {
 			_, err = template.Execute(specs.Names{}, callTemplate)
 		}
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -168,7 +168,7 @@ func (f *Forwarder) Add(task string, log *warrenv1.LogOptions, filled map[string
 		feed.mu.Unlock()
 		return nil
 	}
-	r, err := newRecord(log, filled, info)
+	r, err := newRecord(log, filled, info, f.Logger)
 	if err != nil {
 		return fmt.Errorf("log driver %s: %w", logdriver.Name(log.GetDriver()), err)
 	}

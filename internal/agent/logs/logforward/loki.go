@@ -16,7 +16,7 @@ import (
 )
 
 // lokiLabels returns the labels that Grafana's driver for Docker gives to the lines of a container.
-func lokiLabels(r record, info logdriver.Info) (map[string]string, error) {
+func lokiLabels(r record, info logdriver.Info, expand func(template string) (string, error)) (map[string]string, error) {
 	labels := map[string]string{"host": r.Source.Host}
 	for name, value := range map[string]string{"swarm_service": r.Source.Service, "swarm_stack": r.Source.Stack} {
 		if value != "" {
@@ -28,7 +28,7 @@ func lokiLabels(r record, info logdriver.Info) (map[string]string, error) {
 		external = r.Options.Pairs("loki-external-labels")
 	}
 	for name, text := range external {
-		value, err := info.Expand(text)
+		value, err := expand(text)
 		if err != nil {
 			return nil, fmt.Errorf("loki-external-labels: %w", err)
 		}

@@ -1,7 +1,9 @@
 package logforward
 
 import (
+	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"time"
 
@@ -44,7 +46,7 @@ type source struct {
 }
 
 // newRecord completes the templates in the options of the driver.
-func newRecord(log *warrenv1.LogOptions, filled logdriver.Options, info logdriver.Info) (record, error) {
+func newRecord(log *warrenv1.LogOptions, filled logdriver.Options, info logdriver.Info, logger *slog.Logger) (record, error) {
 	options := logdriver.Options(log.GetOptions())
 	info.Config = options
 	if options["container-name"] == "docker" {
@@ -60,11 +62,19 @@ func newRecord(log *warrenv1.LogOptions, filled logdriver.Options, info logdrive
 	if !set || tag == "" && r.Driver != warrenv1.LogDriver_LOG_DRIVER_SPLUNK { // only Splunk accepts events without a tag
 		tag = "{{.ID}}"
 	}
+	expand := func(template string) (string, error) {
+		text, err := info.Expand(template)
+		if errors.Is(err, logdriver.ErrTooMuchWork) { // the service can be older than this limit
+			logger.Warn("the id of the task replaces a template in its log options", "task", info.ContainerID, "error", err)
+			return info.ID(), nil
+		}
+		return text, err
+	}
 	var err error
-	if r.Source.Tag, err = info.Expand(tag); err != nil || r.Driver != warrenv1.LogDriver_LOG_DRIVER_LOKI {
+	if r.Source.Tag, err = expand(tag); err != nil || r.Driver != warrenv1.LogDriver_LOG_DRIVER_LOKI {
 		return r, err
 	}
-	r.Source.Labels, err = lokiLabels(r, info)
+	r.Source.Labels, err = lokiLabels(r, info, expand)
 	return r, err
 }
 

@@ -98,3 +98,10 @@ func TestProbeOutputIsShortenedAndCleaned(t *testing.T) {
 		}
 	})
 }
+
+// Version 0.3.0 has stored patterns of any size.
+func TestStoredPatternAboveLimitCompiles(t *testing.T) {
+	if _, err := Compile(page(&warrenv1.HttpProbe{Port: 80, Body: "(" + strings.Repeat("x", 30) + "){1000}"})); err != nil {
+		t.Error(err)
+	}
+}

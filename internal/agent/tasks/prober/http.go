@@ -17,7 +17,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/internal/inputlimit"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -80,7 +79,7 @@ func compileHTTP(h *warrenv1.HttpProbe) (*httpProbe, error) {
 		return nil, err
 	}
 	if h.GetBody() != "" {
-		if p.body, err = inputlimit.Regexp(h.GetBody()); err != nil {
+		if p.body, err = regexp.Compile(h.GetBody()); err != nil { // the managers limit the size of new patterns
 			return nil, fmt.Errorf("health.http.body: %w", err)
 		}
 	}

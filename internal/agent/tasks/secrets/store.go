@@ -215,9 +215,9 @@ func (s *Store) Write(ctx context.Context, a *warrenv1.Assignment, progress func
 	}
 }
 
-// maxTaskBytes limits the secrets and configs of one task together. Their files are in memory, and 256
-// short templates could fill 1 GiB.
-const maxTaskBytes = 64 << 20
+// maxEnvBytes limits the environment variables from secrets and configs, which the agent collects in
+// memory. Linux starts no program with more than 6 MiB of them.
+const maxEnvBytes = 8 << 20
 
 // write writes all files. If a value and its file are missing, write returns the name of the secret
 // or config.
@@ -227,7 +227,11 @@ func (s *Store) write(a *warrenv1.Assignment) (files workload.Secrets, missing s
 		return workload.Secrets{}, "", err
 	}
 	var env bytes.Buffer
-	values, size := map[*warrenv1.SecretUse][]byte{}, 0
+	options := logdriver.Options(a.GetSpec().GetLog().GetOptions())
+	values := map[*warrenv1.SecretUse][]byte{} // only those in the options: all together could fill 1 GiB
+	for _, p := range options.Placeholders() {
+		values[specs.LogSecret(a.GetSpec(), p)] = nil
+	}
 	for i, u := range a.GetSpec().GetContainer().GetSecrets() {
 		path := filepath.Join(dir, strconv.Itoa(i))
 		value, err := s.valueFor(a, u)
@@ -241,9 +245,6 @@ func (s *Store) write(a *warrenv1.Assignment) (files workload.Secrets, missing s
 		if err != nil {
 			return workload.Secrets{}, "", err
 		}
-		if size += len(value); size > maxTaskBytes {
-			return workload.Secrets{}, "", inputlimit.TooLarge("the sum of the task's secrets and configs", maxTaskBytes)
-		}
 		// If the file is the node's only copy of the value, do not write it again: the value would be
 		// lost if the agent were killed meanwhile.
 		if !kept {
@@ -251,7 +252,9 @@ func (s *Store) write(a *warrenv1.Assignment) (files workload.Secrets, missing s
 				return workload.Secrets{}, "", err
 			}
 		}
-		values[u] = value
+		if _, needed := values[u]; needed {
+			values[u] = value
+		}
 		if u.GetKind() == specs.FilesKind {
 			if files.Values == nil {
 				files.Values = map[string]string{}
@@ -266,6 +269,9 @@ func (s *Store) write(a *warrenv1.Assignment) (files workload.Secrets, missing s
 		if bytes.IndexByte(value, 0) >= 0 {
 			return workload.Secrets{}, "", fmt.Errorf("%s %s contains a zero byte, so it cannot be the environment variable %s: provide it as a file", specs.SecretKindName(u.GetKind()), u.GetName(), u.GetEnv())
 		}
+		if env.Len()+len(value) > maxEnvBytes {
+			return workload.Secrets{}, "", inputlimit.TooLarge("the sum of the secrets and configs in the environment", maxEnvBytes)
+		}
 		env.WriteString(u.GetEnv() + "=")
 		env.Write(value)
 		env.WriteByte(0)
@@ -276,7 +282,7 @@ func (s *Store) write(a *warrenv1.Assignment) (files workload.Secrets, missing s
 			return workload.Secrets{}, "", err
 		}
 	}
-	if options := logdriver.Options(a.GetSpec().GetLog().GetOptions()); len(options.Placeholders()) > 0 {
+	if len(values) > 0 {
 		inserted := 0
 		files.Log = options.Fill(func(p logdriver.Placeholder) string {
 			value := values[specs.LogSecret(a.GetSpec(), p)]

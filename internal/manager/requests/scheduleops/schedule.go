@@ -13,9 +13,11 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/requests/serviceops"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/model/cron"
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/trust/caller"
@@ -28,8 +30,9 @@ const maxOrders = 100
 
 // Handler manages schedules. The checks of their specs are in schedulecheck.go.
 type Handler struct {
-	Store *state.Store
-	Write requests.Writer
+	Store     *state.Store
+	Write     requests.Writer
+	Authority *authority.Authority
 }
 
 var _ warrenv1connect.ScheduleServiceHandler = (*Handler)(nil)
@@ -51,7 +54,7 @@ func (h *Handler) CreateSchedule(ctx context.Context, req *warrenv1.CreateSchedu
 	spec := req.GetSpec()
 	var created *warrenv1.Schedule
 	after, err := h.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
-		if err := checkWithoutDeploy(ctx, s, spec); err != nil {
+		if err := checkWithoutDeploy(ctx, s, spec, serviceops.SecretReader(h.Authority, s)); err != nil {
 			return err
 		}
 		if s.Schedule(spec.GetName()) != nil {
@@ -155,7 +158,7 @@ func (h *Handler) UpdateSchedule(ctx context.Context, req *warrenv1.UpdateSchedu
 			return err
 		}
 		if !onlyPauses(schedule.GetSpec(), spec) {
-			if err := checkWithoutDeploy(ctx, s, spec); err != nil {
+			if err := checkWithoutDeploy(ctx, s, spec, serviceops.SecretReader(h.Authority, s)); err != nil {
 				return err
 			}
 		}

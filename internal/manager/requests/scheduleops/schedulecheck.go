@@ -26,8 +26,9 @@ const maxKeptJobs = 1000
 const scheduleNameRule = "must be 1 to 50 characters of a-z, 0-9, - and _, starting and ending with a letter or digit"
 
 // CheckSchedule checks a schedule's spec. The job of a schedule must pass all checks that it would
-// have to pass if it were created now.
-func CheckSchedule(ctx context.Context, s state.Snapshot, spec *warrenv1.ScheduleSpec) error {
+// have to pass if it were created now, except for values that the stored schedule has already. The
+// function `read` returns the values of secrets.
+func CheckSchedule(ctx context.Context, s state.Snapshot, spec *warrenv1.ScheduleSpec, read func(secretID string) []byte) error {
 	if !specs.IsName(spec.GetName()) {
 		return refusal.Invalid(reason.NewProblem("schedule.name", scheduleNameRule, "spec.name"))
 	}
@@ -42,7 +43,7 @@ func CheckSchedule(ctx context.Context, s state.Snapshot, spec *warrenv1.Schedul
 	}
 	switch {
 	case spec.GetJob() != nil:
-		return checkScheduledJob(s, spec)
+		return checkScheduledJob(s, spec, read)
 	case spec.GetClusterBackup() != nil:
 		return checkScheduledBackup(s, spec.GetClusterBackup(), "spec.cluster_backup")
 	}
@@ -59,8 +60,8 @@ func CheckSchedule(ctx context.Context, s state.Snapshot, spec *warrenv1.Schedul
 
 // checkWithoutDeploy is CheckSchedule for requests other than deploys. The schedule can keep the files of
 // its stack, but cannot get others.
-func checkWithoutDeploy(ctx context.Context, s state.Snapshot, spec *warrenv1.ScheduleSpec) error {
-	if err := CheckSchedule(ctx, s, spec); err != nil {
+func checkWithoutDeploy(ctx context.Context, s state.Snapshot, spec *warrenv1.ScheduleSpec, read func(secretID string) []byte) error {
+	if err := CheckSchedule(ctx, s, spec, read); err != nil {
 		return err
 	}
 	return refusal.In("spec.job", admission.CheckScheduledFiles(s, spec.GetName(), spec.GetJob()))
@@ -89,7 +90,7 @@ func scheduledAction(spec *warrenv1.ScheduleSpec) string {
 }
 
 // checkScheduledJob checks the job that each run starts.
-func checkScheduledJob(s state.Snapshot, spec *warrenv1.ScheduleSpec) error {
+func checkScheduledJob(s state.Snapshot, spec *warrenv1.ScheduleSpec, read func(secretID string) []byte) error {
 	switch {
 	case spec.GetJob().GetName() != "":
 		return refusal.Invalid(reason.NewProblem("schedule.job", fmt.Sprintf("must be empty: the jobs are named after the schedule, such as %s-1", spec.GetName()), "spec.job.name"))
@@ -105,7 +106,14 @@ func checkScheduledJob(s state.Snapshot, spec *warrenv1.ScheduleSpec) error {
 		}
 	}
 	job := specs.ScheduledJob(spec, 1)
-	if err := serviceops.CheckService(nil, job); err != nil {
+	var before *warrenv1.ServiceSpec
+	if stored := s.Schedule(spec.GetName()).GetSpec(); stored.GetJob() != nil {
+		before = specs.ScheduledJob(stored, 1)
+	}
+	if err := serviceops.CheckSecretSizes(s, before, job, read); err != nil {
+		return refusal.In("spec.job", err)
+	}
+	if err := serviceops.CheckService(before, job); err != nil {
 		return refusal.In("spec.job", err)
 	}
 	if err := serviceops.CheckAlerts(s, nil, job); err != nil {

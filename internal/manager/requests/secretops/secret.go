@@ -143,6 +143,9 @@ func CheckValue(s state.Snapshot, spec *warrenv1.SecretSpec, value []byte) error
 	if !spec.GetTemplate() {
 		return nil
 	}
+	if err := specs.CheckTemplateSize(string(value)); err != nil {
+		return refusal.InvalidField("value", err.Error())
+	}
 	template, err := specs.ParseSecretTemplate(specs.SecretID(spec.GetKind(), spec.GetName()), string(value))
 	if err != nil {
 		return refusal.InvalidField("value", fmt.Sprintf("the template cannot be used: %s", err))

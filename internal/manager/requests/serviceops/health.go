@@ -10,13 +10,14 @@ import (
 )
 
 // checkHealth checks a health check against the rules that cannot be written in the .proto files.
-func checkHealth(h *warrenv1.HealthCheck) []reason.Problem {
+// `before` is the stored health check, or nil.
+func checkHealth(before, h *warrenv1.HealthCheck) []reason.Problem {
 	var broken []reason.Problem
 	if h.GetDisabled() && h.GetProbe() != nil {
 		broken = append(broken, reason.NewProblem("health.disabled", "a disabled health check cannot have a probe: remove one of the two", inHealth("disabled")...))
 	}
 	if h.GetHttp() != nil {
-		broken = append(broken, checkHTTP(h.GetHttp())...)
+		broken = append(broken, checkHTTP(before.GetHttp(), h.GetHttp())...)
 	}
 	if h.GetExec() != nil {
 		broken = append(broken, checkExec(h.GetExec())...)
@@ -25,7 +26,7 @@ func checkHealth(h *warrenv1.HealthCheck) []reason.Problem {
 }
 
 // checkHTTP checks the request and the expected response of an HTTP probe.
-func checkHTTP(p *warrenv1.HttpProbe) []reason.Problem {
+func checkHTTP(before, p *warrenv1.HttpProbe) []reason.Problem {
 	var broken []reason.Problem
 	for part := range strings.SplitSeq(p.GetStatus(), ",") {
 		// HTTP status codes have three digits, so they can be compared as text.
@@ -33,7 +34,7 @@ func checkHTTP(p *warrenv1.HttpProbe) []reason.Problem {
 			broken = append(broken, reason.NewProblem("health.status", fmt.Sprintf("the range %s is empty: write %s-%s", part, high, low), inHealth("http", "status")...))
 		}
 	}
-	if _, err := inputlimit.Regexp(p.GetBody()); err != nil {
+	if _, err := inputlimit.Regexp(p.GetBody()); err != nil && p.GetBody() != before.GetBody() {
 		broken = append(broken, reason.NewProblem("health.body", fmt.Sprintf("%v: write a regular expression in RE2 syntax, such as ^ok$", err), inHealth("http", "body")...))
 	}
 	if !p.GetTls() && p.GetTlsSkipVerify() {

@@ -100,10 +100,5 @@ func checkUsers(value []byte) error {
 
 // readSecret returns the current value of a secret, or nil if this manager cannot read it.
 func (h *Handler) readSecret(id string) []byte {
-	s := h.Store.Snapshot()
-	value, err := h.Authority.OpenSecret(s, id, specs.CurrentVersion(s.Secret(id)).GetNumber())
-	if err != nil {
-		return nil
-	}
-	return value
+	return SecretReader(h.Authority, h.Store.Snapshot())(id)
 }

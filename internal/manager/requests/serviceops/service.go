@@ -46,6 +46,9 @@ func (h *Handler) CreateService(ctx context.Context, req *warrenv1.CreateService
 	if err := CheckRouteUsers(nil, spec, nil, h.readSecret); err != nil {
 		return nil, err
 	}
+	if err := CheckSecretSizes(h.Store.Snapshot(), nil, spec, h.readSecret); err != nil {
+		return nil, err
+	}
 	var service *warrenv1.Service
 	after, err := h.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) (err error) {
 		if err := CheckAlerts(s, nil, spec); err != nil {
@@ -127,6 +130,9 @@ func (h *Handler) UpdateService(ctx context.Context, req *warrenv1.UpdateService
 			if err := CheckAlerts(h.Store.Snapshot(), before, spec); err != nil {
 				return nil, err
 			}
+			if err := CheckSecretSizes(h.Store.Snapshot(), before, spec, h.readSecret); err != nil {
+				return nil, err
+			}
 			return spec, CheckRouteUsers(before, spec, nil, h.readSecret)
 		},
 	}
@@ -138,6 +144,7 @@ func (h *Handler) UpdateService(ctx context.Context, req *warrenv1.UpdateService
 		return nil, err
 	}
 	warnings := slices.Concat(Warnings(after, spec), NewWarnings(after, before, service.GetSpec()),
+		planning.WaitsForNodes(after, service.GetMeta().GetId()),
 		planning.Interruption(after, service.GetMeta().GetId(), time.Now()))
 	return &warrenv1.UpdateServiceResponse{Service: service, Warnings: warnings}, nil
 }

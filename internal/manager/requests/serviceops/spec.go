@@ -39,7 +39,7 @@ func CheckService(before, spec *warrenv1.ServiceSpec) error {
 	broken = append(broken, checkPlacement(spec.GetPlacement())...)
 	broken = append(broken, checkNetworks(spec)...)
 	broken = append(broken, checkPorts(spec)...)
-	broken = append(broken, checkHealth(spec.GetTask().GetHealth())...)
+	broken = append(broken, checkHealth(before.GetTask().GetHealth(), spec.GetTask().GetHealth())...)
 	broken = append(broken, checkRestart(spec.GetTask().GetRestart())...)
 	broken = append(broken, checkPolicies(spec)...)
 	if len(broken) > 0 {

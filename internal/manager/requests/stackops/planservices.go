@@ -141,6 +141,9 @@ func (p *stackPlan) planService(ctx context.Context, service *plannedService) er
 		if err := serviceops.CheckAlerts(p.before, service.before.GetSpec(), spec); err != nil {
 			return p.refuseError(service.path, err)
 		}
+		if err := serviceops.CheckSecretSizes(p.next, service.before.GetSpec(), spec, p.readSecret); err != nil {
+			return p.refuseError(service.path, err)
+		}
 		if err := serviceops.CheckRouteUsers(service.before.GetSpec(), spec, p.newVersions, p.readSecret); err != nil {
 			return p.refuseError(service.path, err)
 		}
@@ -185,9 +188,18 @@ func (p *stackPlan) planService(ctx context.Context, service *plannedService) er
 	return nil
 }
 
-// keepTemplate calls keepSameTemplate, and warns if the service keeps a digest that the deploy lacks.
+// keepTemplate calls keepSameTemplate, and warns if the service keeps a digest that the deploy lacks, or
+// does not get ipc: shareable yet.
 func (p *stackPlan) keepTemplate(service *plannedService, spec *warrenv1.ServiceSpec) *warrenv1.ServiceSpec {
 	given := spec.GetTask().GetContainer().GetImage()
+	if private := p.withoutUnusedShareable(service.before, spec); private != nil {
+		private = keepSameTemplate(p.before, service.before, private, p.rollbackOf != 0)
+		if proto.Equal(private.GetTask(), service.before.GetSpec().GetTask()) {
+			spec = private
+			p.warnings = append(p.warnings, fmt.Sprintf("%s: ipc: shareable applies when the tasks change next, "+
+				"or at once with `warrenctl service update %[1]s --ipc shareable`", spec.GetName()))
+		}
+	}
 	spec = keepSameTemplate(p.before, service.before, spec, p.rollbackOf != 0)
 	if image := spec.GetTask().GetContainer().GetImage(); digestOf(given) == "" && digestOf(image) != "" {
 		service.given = proto.CloneOf(service.given)

@@ -77,3 +77,24 @@ func canonical(s state.Snapshot, template *warrenv1.TaskSpec) *warrenv1.TaskSpec
 	})
 	return template
 }
+
+// withoutUnusedShareable returns the spec without ipc: shareable if the service lacks this setting, and
+// no service or schedule of the deploy needs it. Otherwise it returns nil. Version 0.3.0 ignored the
+// setting, and it changes nothing for the program itself, so it is not worth a restart.
+func (p *stackPlan) withoutUnusedShareable(before *warrenv1.Service, spec *warrenv1.ServiceSpec) *warrenv1.ServiceSpec {
+	ipc := func(of *warrenv1.ServiceSpec) string { return of.GetTask().GetSharing().GetIpc() }
+	if before == nil || ipc(before.GetSpec()) != "" || ipc(spec) != specs.Shareable {
+		return nil
+	}
+	guest := func(other *warrenv1.ServiceSpec) bool { return specs.ProviderOf(ipc(other)) == spec.GetName() }
+	if slices.ContainsFunc(p.spec.GetServices(), guest) ||
+		slices.ContainsFunc(p.spec.GetSchedules(), func(s *warrenv1.ScheduleSpec) bool { return guest(s.GetJob()) }) {
+		return nil
+	}
+	spec = proto.CloneOf(spec)
+	spec.Task.Sharing.Ipc = ""
+	if proto.Size(spec.GetTask().GetSharing()) == 0 {
+		spec.Task.Sharing = nil
+	}
+	return spec
+}

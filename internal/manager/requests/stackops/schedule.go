@@ -61,7 +61,7 @@ func (p *stackPlan) planSchedules(ctx context.Context) error {
 		if existing != nil {
 			_ = p.refuseError(path, scheduleops.CheckSameAction(existing.GetSpec(), spec)) // always a mistake of the user
 		}
-		if err := p.refuseError(path, scheduleops.CheckSchedule(ctx, p.next, spec)); err != nil {
+		if err := p.refuseError(path, scheduleops.CheckSchedule(ctx, p.next, spec, p.readSecret)); err != nil {
 			return err
 		}
 		if len(p.problems) > problems {
