@@ -80,7 +80,6 @@ func (p *stackPlan) warnOfLostFiles(secretID string, content []byte) {
 func (p *stackPlan) planFiles(ctx context.Context, path string, owners bool, mountPoints []string) (string, error) {
 	stack := p.deployment.stack
 	name := specs.FilesName(stack, path)
-	}
 	id := specs.SecretID(specs.FilesKind, name)
 	existing := p.before.Secret(id)
 	if existing != nil && !requests.InStack(existing.GetSpec(), stack) {
