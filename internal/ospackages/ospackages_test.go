@@ -28,6 +28,8 @@ func TestPackagesOfFirstReleasesShowNumbers(t *testing.T) {
 		{"0~20261221.123356.80cac161ad53", "80cac161ad53", "v0.2.0"},
 		{"0~20261226.051310.b817fa5bf1dd", "b817fa5bf1dd", "v0.3.0"},
 		{"0~20261226.051310.b817fa5bf1dd+dirty", "b817fa5bf1dd-dirty", "b817fa5bf1dd-dirty"},
+		{"0.4.0~dev.20261228045027", "v0.4.0-dev.20261228045027", "v0.4.0"},
+		{"0.4.0~dev.20261228043008", "v0.4.0-dev.20261228043008", "v0.4.0-dev.20261228043008"},
 	} {
 		if reported, shown := ProgramVersion(c.ofPackage), DisplayVersion(c.ofPackage); reported != c.reported || shown != c.shown {
 			t.Errorf("%s: reported as %s, shown as %s", c.ofPackage, reported, shown)

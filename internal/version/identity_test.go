@@ -23,7 +23,7 @@ func newSource(t *testing.T) source {
 	_, _ = os.ReadDir(root + "/packaging") // makes Go's cache of results notice a change of the scripts
 	s := source{t, t.TempDir()}
 	s.run(`mkdir packaging; cp "$1"/.gitattributes .; cp "$1"/packaging/{identity,version}.sh packaging
-		echo 0.4.0 >VERSION; git init -q; git add .; git commit -qm first`, root)
+		echo 0.5.0 >VERSION; git init -q; git add .; git commit -qm first`, root)
 	return s
 }
 
@@ -49,15 +49,22 @@ func TestVersionsOfSuccessiveCommitsAscend(t *testing.T) {
 	s := newSource(t)
 	_, noDpkg := exec.LookPath("dpkg")
 	const commit = "git commit -qam next --allow-empty"
-	before := "0~20261226.051310.b817fa5bf1dd" // the packages of 0.3.0
+	before := "0.4.0~dev.20261228045027" // the packages of 0.4.0
+	ascends := func(before, now string) {
+		s.run(`printf '%s\n' "$1" "$2" | sort -V --check`, before, now) // as `cluster upgrade` sorts
+		if noDpkg == nil {
+			s.run(`dpkg --compare-versions "$1" lt "$2"`, before, now)
+		}
+	}
+	ascends("0~20261226.051310.b817fa5bf1dd", before) // 0.3.0
 	for _, step := range []struct{ commands, want string }{
-		{"", "v0.4.0-dev.20270102030405"},
-		{commit, "v0.4.0-dev.20270102030406"},
-		{"echo >>.gitattributes", "v0.4.0-dev.20270102030406-dirty"},
-		{commit + "; git tag v0.4.0-rc.1", "v0.4.0-rc.1"},
-		{commit, "v0.4.0-rc.1-1-g"},
-		{"git tag v0.4.0", "v0.4.0"},
-		{commit, "v0.4.0-1-g"},
+		{"", "v0.5.0-dev.20270102030405"},
+		{commit, "v0.5.0-dev.20270102030406"},
+		{"echo >>.gitattributes", "v0.5.0-dev.20270102030406-dirty"},
+		{commit + "; git tag v0.5.0-rc.1", "v0.5.0-rc.1"},
+		{commit, "v0.5.0-rc.1-1-g"},
+		{"git tag v0.5.0", "v0.5.0"},
+		{commit, "v0.5.0-1-g"},
 		{"echo 0.10.0 >VERSION; " + commit, "v0.10.0-dev.20270102030410"},
 	} {
 		s.run(step.commands)
@@ -66,10 +73,7 @@ func TestVersionsOfSuccessiveCommitsAscend(t *testing.T) {
 			t.Errorf("after %q: got %s, want %s", step.commands, got, step.want)
 		}
 		now := s.run(`packaging/version.sh "$1"`, got)
-		s.run(`printf '%s\n' "$1" "$2" | sort -V --check`, before, now) // as `cluster upgrade` sorts
-		if noDpkg == nil {
-			s.run(`dpkg --compare-versions "$1" lt "$2"`, before, now)
-		}
+		ascends(before, now)
 		before = now
 	}
 }
@@ -78,13 +82,13 @@ func TestSourceWithoutGitHasVersion(t *testing.T) {
 	s := newSource(t)
 	// The copies are inside the repository, whose history must not count for them.
 	const fromArchive = "rm -rf copy; git archive --prefix=copy/ HEAD | tar -xm; copy/packaging/identity.sh"
-	for _, commands := range []string{"", "git tag v0.4.0"} {
+	for _, commands := range []string{"", "git tag v0.5.0"} {
 		s.run(commands)
 		if got, want := s.run(fromArchive), s.run("packaging/identity.sh"); got != want {
 			t.Errorf("after %q: the archive has %s, and the clone %s", commands, got, want)
 		}
 	}
-	if got := s.run("cp -r packaging copy; copy/packaging/identity.sh"); got != "v0.4.0-dev unknown unknown" {
+	if got := s.run("cp -r packaging copy; copy/packaging/identity.sh"); got != "v0.5.0-dev unknown unknown" {
 		t.Errorf("a copy of the files has %s", got)
 	}
 }

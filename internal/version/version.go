@@ -57,8 +57,11 @@ func recorded(info *debug.BuildInfo, number string) (version, commit, date strin
 	return version, cmp.Or(settings["vcs.revision"], commit), cmp.Or(settings["vcs.time"], date)
 }
 
-// numbers are the versions of the releases whose programs report the name of their commit.
-var numbers = map[string]string{"9caa48d1a5f0": "v0.1.0", "80cac161ad53": "v0.2.0", "b817fa5bf1dd": "v0.3.0"}
+// numbers are the versions of the releases that have no tag, by what their programs report.
+var numbers = map[string]string{
+	"9caa48d1a5f0": "v0.1.0", "80cac161ad53": "v0.2.0", "b817fa5bf1dd": "v0.3.0",
+	"v0.4.0-dev.20261228045027": "v0.4.0",
+}
 
 // Display returns a version that a program has reported in the form for users. Comparisons with
 // reported versions, and stored data, use the reported form.
