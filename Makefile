@@ -133,8 +133,8 @@ lint: bin/buf bin/golangci-lint $(PAGE)/node_modules ## Check format, style, the
 	@echo "golangci-lint";   $(BACKGROUND) bin/golangci-lint run --allow-serial-runners
 	@echo "long lines";      go run ./test/longlines
 	@echo "buf";             bin/buf lint; bin/buf format --diff --exit-code --path proto/warren
-	@# The API and the stored formats of the released commit 80cac161, which contains those of 9caa48d: run
-	@# `buf build --exclude-source-info -o tools/released-api.binpb.gz` in that commit.
+	@# The API and the stored formats of 0.4.0 (commit 2a6deb7f), which contain those of earlier releases:
+	@# run `buf build --exclude-source-info -o tools/released-api.binpb.gz` in that commit.
 	@echo "buf breaking";    bin/buf breaking --against tools/released-api.binpb.gz
 	@echo "dashboard";       cd $(PAGE) && $(BACKGROUND) npm run --silent check
 	@echo "generated code";  ./tools/stale.sh

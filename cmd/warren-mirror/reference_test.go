@@ -15,3 +15,5 @@ var updateReference = flag.Bool("update", false, "write this daemon's part of do
 func TestReferenceDocumentationUpToDate(t *testing.T) {
 	daemonflagstest.CheckReference[flags](t, program(), referencePage, nil, *updateReference)
 }
+
+func TestMirrorOldFlagsStillExist(t *testing.T) { daemonflagstest.CheckReleased[flags](t, program()) }

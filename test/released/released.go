@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -23,6 +24,15 @@ import (
 //go:embed data
 var data embed.FS
 
+//go:embed commits.txt
+var commits string
+
+// Last returns the number and the commit of the last release.
+func Last() (number, commit string) {
+	words := strings.Fields(commits)
+	return words[len(words)-2], words[len(words)-1]
+}
+
 // Release describes the data that one released version wrote on the machine m1, which ran a manager and
 // an agent.
 type Release struct {
@@ -34,11 +44,12 @@ type Release struct {
 	Services, Tasks int
 }
 
-// The releases 0.1.0, 0.2.0 and 0.3.0.
+// The releases 0.1.0 to 0.4.0.
 var (
 	First  = Release{"first", time.Date(2026, 12, 19, 5, 0, 0, 0, time.UTC), "uxsbcn2q327ljufx", "ge3xfijapm3hi3je", 7, 26}
 	Second = Release{"second", time.Date(2026, 12, 22, 1, 0, 0, 0, time.UTC), "ynzz6f7v4gr75kep", "rfomj3r3av3u4bfm", 8, 18}
 	Third  = Release{"third", time.Date(2026, 12, 26, 8, 0, 0, 0, time.UTC), "umljmfptxwef5scl", "wbidmd6fg5yy7vc4", 9, 19}
+	Fourth = Release{"fourth", time.Date(2026, 12, 28, 9, 0, 0, 0, time.UTC), "sirpan7y5x3khqkc", "wagtglu7cok457p4", 14, 29}
 )
 
 // ManagerAddr is the address of the manager in all releases' data.
@@ -47,15 +58,32 @@ const ManagerAddr = "10.77.0.11:7420"
 // ForEach runs a test with the data of each released version.
 func ForEach(t *testing.T, test func(*testing.T, Release)) {
 	t.Helper()
-	for _, r := range []Release{First, Second, Third} {
+	for _, r := range []Release{First, Second, Third, Fourth} {
 		t.Run(r.Name, func(t *testing.T) { test(t, r) })
 	}
 }
+
+// Since reports whether r is this release or a later one.
+func (r Release) Since(other Release) bool { return !r.Time.Before(other.Time) }
 
 // Backup returns the backup file.
 func (r Release) Backup(t testing.TB) []byte {
 	t.Helper()
 	return r.read(t, "backup.warren")
+}
+
+// VolumeBackups returns two encrypted backups of one volume, and their passphrase. `warrenctl volume
+// backup` has written the first one, and a schedule the second one.
+func (r Release) VolumeBackups(t testing.TB) (byCommand, bySchedule []byte, passphrase string) {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(r.unpack(t), "warren/backups/*"))
+	if err != nil || len(files) != 1 {
+		t.Fatalf("got the backups %q and the error %v, want one backup", files, err)
+	}
+	if bySchedule, err = os.ReadFile(files[0]); err != nil {
+		t.Fatal(err)
+	}
+	return r.read(t, "notes.tar.zst.age"), bySchedule, string(r.read(t, "passphrase"))
 }
 
 // ManagerDir returns a copy of the manager's data folder. The test may change this copy.
@@ -90,8 +118,15 @@ func (r Release) Objects(t testing.TB) []Object {
 	if r == First {
 		return append(objects, printed[*warrenv1.Revision](t, r, "service-history-shop.json", "revision")...)
 	}
-	if r == Third {
+	if r.Since(Third) {
 		objects = append(objects, printed[*warrenv1.Image](t, r, "image-ls.json", "image")...)
+	}
+	if r.Since(Fourth) {
+		objects = slices.Concat(objects,
+			printed[*warrenv1.FloatingAddress](t, r, "address-ls.json", "address"),
+			printed[*warrenv1.Revision](t, r, "service-history-wiki_app.json", "revision"),
+			printed[*warrenv1.StackDeploy](t, r, "stack-history-wiki.json", ""),
+		)
 	}
 	return slices.Concat(objects,
 		printed[*warrenv1.Revision](t, r, "service-history-web.json", "revision"),

@@ -78,3 +78,29 @@ func TestOpenAgentStoreOfSecondRelease(t *testing.T) {
 		t.Errorf("got running tasks %q, want %q", got, want)
 	}
 }
+
+// TestOpenAgentStoreOfFourthRelease checks the five tasks that node-ls.json counts on m1. The task of
+// wiki_side shares the network namespace of another task.
+func TestOpenAgentStoreOfFourthRelease(t *testing.T) {
+	dir := released.Fourth.AgentDir(t)
+	if err := dataformat.Check(dir, "warren-agent", dataformat.Agent()); err != nil {
+		t.Fatal(err)
+	}
+	s := open(t, dir)
+	defer s.Close()
+	tasks, err := s.Tasks()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, task := range tasks {
+		if task.Progress.Status.GetState() == warrenv1.TaskState_TASK_STATE_RUNNING {
+			assigned := task.Assignment.GetTask()
+			got = append(got, fmt.Sprintf("%s.%d", assigned.GetServiceName(), assigned.GetSlot()))
+		}
+	}
+	slices.Sort(got)
+	if want := []string{"db.1", "everywhere.0", "own.1", "wiki_auth.1", "wiki_side.1"}; !slices.Equal(got, want) {
+		t.Errorf("got running tasks %q, want %q", got, want)
+	}
+}

@@ -34,7 +34,7 @@ func openReleased(t *testing.T, r released.Release) {
 		if s.ServiceCount() != r.Services || s.TaskCount() != r.Tasks || s.Member(r.ManagerID).GetAddr() != released.ManagerAddr {
 			t.Errorf("%s: %d services, %d tasks, manager %v", opened, s.ServiceCount(), s.TaskCount(), s.Member(r.ManagerID))
 		}
-		if got := s.Cluster().GetSpec().GetNetwork().GetIpv6Range(); got != "" && r != released.Third {
+		if got := s.Cluster().GetSpec().GetNetwork().GetIpv6Range(); got != "" && !r.Since(released.Third) {
 			t.Errorf("%s: the cluster has the IPv6 range %s, which nobody has chosen", opened, got)
 		}
 		if err := m.raft.Snapshot().Error(); err != nil {
