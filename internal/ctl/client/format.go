@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -96,7 +97,9 @@ func (f *formatCheck) ofCluster(ctx context.Context, m proto.Message) (format ui
 	}
 	ctx, _ = connect.NewClientContext(ctx) // these calls must not share the headers of the checked one
 	version, err := f.cluster.GetVersion(ctx, &warrenv1.GetVersionRequest{})
-	if err != nil {
+	// A manager that has just started does not know the user until it has received the state.
+	unknownUser := connect.CodeOf(err) == connect.CodeUnauthenticated
+	if err != nil && !unknownUser {
 		return 0, "", err
 	}
 	f.reached.Store(version.GetFormat())
@@ -107,6 +110,9 @@ func (f *formatCheck) ofCluster(ctx context.Context, m proto.Message) (format ui
 	remedy = "upgrade all machines first (`warrenctl version`)"
 	res, err := f.cluster.GetCluster(ctx, &warrenv1.GetClusterRequest{})
 	if connect.CodeOf(err) == connect.CodePermissionDenied {
+		if unknownUser {
+			return 0, "", errors.New("the manager has just started, and has not received the cluster's state yet: try again")
+		}
 		return max(format, unreportedFormat), remedy, nil // users of a stack exist since 0.3.0
 	}
 	if why := res.GetFormatsWaitFor(); len(why) > 0 {

@@ -24,6 +24,7 @@ type olderManager struct {
 	warrenv1connect.UnimplementedManagerServiceHandler
 	format    uint32
 	stackUser bool
+	starting  bool // only the calls that it forwards to the leader know the user
 	received  chan []byte
 	warnings  []string
 }
@@ -37,6 +38,9 @@ func (m *olderManager) reported() uint32 {
 }
 
 func (m *olderManager) GetVersion(context.Context, *warrenv1.GetVersionRequest) (*warrenv1.GetVersionResponse, error) {
+	if m.starting {
+		return nil, connect.NewError(connect.CodeUnauthenticated, "this user does not exist any more")
+	}
 	return &warrenv1.GetVersionResponse{Initialized: true, Format: m.reported()}, nil
 }
 
@@ -164,5 +168,23 @@ func TestInputOfOlderVersionLeftOutWithWarning(t *testing.T) {
 	}
 	if !proto.Equal(request, given) {
 		t.Errorf("the caller's request was changed to %v", request)
+	}
+}
+
+func TestFormatCheckAsksLeaderWhileManagerStarts(t *testing.T) {
+	request := &warrenv1.CreateNetworkRequest{Spec: &warrenv1.NetworkSpec{Name: "back", Internal: true}}
+	for _, c := range []struct {
+		manager olderManager
+		want    string // a part of the error
+	}{
+		{olderManager{format: 4}, ""},
+		{olderManager{format: 3}, "when the whole cluster has been upgraded"},
+		{olderManager{format: 4, stackUser: true}, "has just started"},
+	} {
+		c.manager.starting = true
+		_, err := c.manager.connect(t).Networks.CreateNetwork(t.Context(), request)
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("format %d: got the error %v, want %q", c.manager.format, err, c.want)
+		}
 	}
 }
