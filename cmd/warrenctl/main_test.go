@@ -30,10 +30,17 @@ func TestWarrenctlCommandScripts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	testscript.Run(t, testscript.Params{
+	params := scriptParams(dir)
+	params.UpdateScripts = os.Getenv("UPDATE_SCRIPTS") != ""
+	testscript.Run(t, params)
+}
+
+// scriptParams returns the settings and commands for the scripts in a folder. The scripts of the last
+// release use them too (released_scripts_test.go).
+func scriptParams(dir string) testscript.Params {
+	return testscript.Params{
 		Dir:                 dir,
 		RequireExplicitExec: true,
-		UpdateScripts:       os.Getenv("UPDATE_SCRIPTS") != "",
 		ContinueOnError:     true,
 		Condition: func(condition string) (bool, error) {
 			if condition != "root" {
@@ -67,7 +74,7 @@ func TestWarrenctlCommandScripts(t *testing.T) {
 			"image":     saveImage,
 			"programs":  limitPrograms,
 		},
-	})
+	}
 }
 
 // mode implements the script command "mode 600 FILE": it checks the permissions of a file.
