@@ -127,13 +127,17 @@ func (u *upgrade) awaitNode(ctx context.Context, t *machine, before []*warrenv1.
 // brokenTask returns the id of a task that worked before the upgrade of its node, should still run,
 // and does not work now. It returns an empty string if there is none.
 func brokenTask(before, now []*warrenv1.TaskEntry) string {
+	const running, complete = warrenv1.TaskState_TASK_STATE_RUNNING, warrenv1.TaskState_TASK_STATE_COMPLETE
 	for _, b := range before {
 		for _, n := range now {
 			was, is := b.GetTask(), n.GetTask()
 			if was.GetMeta().GetId() != is.GetMeta().GetId() || is.GetDesired() != warrenv1.DesiredState_DESIRED_STATE_RUNNING {
 				continue
 			}
-			if is.GetStatus().GetState() != was.GetStatus().GetState() || was.GetStatus().GetServing() && !is.GetStatus().GetServing() {
+			if was.GetStatus().GetState() != running || is.GetStatus().GetState() == complete {
+				continue // for example a job, which can start and end during the upgrade
+			}
+			if is.GetStatus().GetState() != running || was.GetStatus().GetServing() && !is.GetStatus().GetServing() {
 				return is.GetMeta().GetId()
 			}
 		}

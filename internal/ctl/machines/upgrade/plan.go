@@ -62,7 +62,7 @@ func clusterProblems(cluster *warrenv1.GetClusterResponse, nodes []*warrenv1.Nod
 			problems = append(problems, "service "+name+" has a rollout that is not complete"+why)
 			continue
 		}
-		if specs.IsJob(service.GetSpec()) || service.GetRemoving() {
+		if !needsTasks(e) {
 			continue
 		}
 		if now.GetRunning() < now.GetDesired() {
@@ -72,6 +72,13 @@ func clusterProblems(cluster *warrenv1.GetClusterResponse, nodes []*warrenv1.Nod
 		}
 	}
 	return problems
+}
+
+// needsTasks reports whether a service has a problem if its tasks do not run. Jobs end by themselves,
+// and so do migrations.
+func needsTasks(e *warrenv1.ServiceEntry) bool {
+	completed := e.GetCondition().GetState() == warrenv1.ConditionState_CONDITION_STATE_COMPLETED
+	return !completed && !specs.IsJob(e.GetService().GetSpec()) && !e.GetService().GetRemoving()
 }
 
 // chooseVersion returns the version of the packages to install: the one that the user wants, or the

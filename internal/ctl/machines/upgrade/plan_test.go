@@ -65,6 +65,11 @@ func TestUpgradeRefusedIfClusterHasProblems(t *testing.T) {
 		{Service: &warrenv1.Service{Spec: &warrenv1.ServiceSpec{Name: "web"}}, Progress: &warrenv1.ServiceProgress{Desired: 3, Running: 2}},
 		{Service: &warrenv1.Service{Spec: &warrenv1.ServiceSpec{Name: "api"}, Rollout: &warrenv1.Rollout{State: warrenv1.RolloutState_ROLLOUT_STATE_PAUSED}}},
 		{Service: &warrenv1.Service{Spec: &warrenv1.ServiceSpec{Name: "good"}}, Progress: &warrenv1.ServiceProgress{Desired: 3, Running: 3}},
+		{
+			Service:   &warrenv1.Service{Spec: &warrenv1.ServiceSpec{Name: "migration"}},
+			Progress:  &warrenv1.ServiceProgress{Desired: 1},
+			Condition: &warrenv1.Condition{State: warrenv1.ConditionState_CONDITION_STATE_COMPLETED},
+		},
 	}
 	got := strings.Join(clusterProblems(cluster, nodes, services), "\n")
 	for _, want := range []string{"manager m2 cannot be reached", "node m3 is down", "service web runs 2 of 3 tasks", "service api has a rollout"} {
@@ -83,6 +88,12 @@ func TestTasksThatWorkedBeforeUpgradeMustWorkAfterwards(t *testing.T) {
 	}
 	const running, failed, run = warrenv1.TaskState_TASK_STATE_RUNNING, warrenv1.TaskState_TASK_STATE_FAILED, warrenv1.DesiredState_DESIRED_STATE_RUNNING
 	before := task(running, true, run)
+	if got := brokenTask(before, task(warrenv1.TaskState_TASK_STATE_COMPLETE, false, run)); got != "" {
+		t.Errorf("task %s has completed, but counts as broken", got)
+	}
+	if got := brokenTask(task(warrenv1.TaskState_TASK_STATE_STARTING, false, run), before); got != "" {
+		t.Errorf("task %s has started, but counts as broken", got)
+	}
 	for want, now := range map[string][][]*warrenv1.TaskEntry{
 		"":  {before, nil, task(failed, false, warrenv1.DesiredState_DESIRED_STATE_REMOVE)},
 		"a": {task(failed, false, run), task(running, false, run)},

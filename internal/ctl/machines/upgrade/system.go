@@ -160,7 +160,9 @@ func (u *upgrade) restart(ctx context.Context, t *machine) (err error) {
 			return "the managers do not answer", err
 		}
 		for id, was := range running {
-			if is, exists := now[id]; exists && is.GetProgress().GetRunning() < min(was.GetProgress().GetRunning(), is.GetProgress().GetDesired()) {
+			is, exists := now[id]
+			expected := min(was.GetProgress().GetRunning(), is.GetProgress().GetDesired())
+			if exists && needsTasks(is) && is.GetProgress().GetRunning() < expected {
 				return fmt.Sprintf("service %s runs %d of %d tasks", is.GetService().GetSpec().GetName(), is.GetProgress().GetRunning(), is.GetProgress().GetDesired()), nil
 			}
 		}
