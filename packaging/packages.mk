@@ -68,7 +68,10 @@ build/apt.done: build/documents.done | $(after-setup)
 	@$(call timed,packages,$(call build-packages,$(HOST),build/packages); $(call test-repository,build/packages,build/apt))
 	@touch $@
 
-test-packages: host-packages build/next.done build/apt-0.2.0.done build/apt-0.3.0.done
+test-packages: next-release last-release older-releases
+next-release: build/next.done
+last-release: build/apt-$(shell awk 'END { print $$1 }' test/released/commits.txt).done
+older-releases: build/apt-0.2.0.done build/apt-0.3.0.done
 
 tools-image: setup
 	@$(SUDO) ./test/machine/toolsimage.sh
@@ -90,10 +93,8 @@ build/next.done: build/apt.done
 
 # To upgrade from: the packages of releases. They wait for the programs, whose compiled dependencies
 # they share.
-build/apt-0.2.0.done: commit := 80cac161
-build/apt-0.3.0.done: commit := b817fa5b
 build/apt-%.done: test/released/packages.sh packaging/apt-repo.sh | build/inputs $(after-setup)
-	@$(call timed,packages of $*,released=$$(./test/released/packages.sh $(commit)); $(call test-repository,"$$released",build/apt-$*))
+	@$(call timed,packages of $*,released=$$(./test/released/packages.sh $*); $(call test-repository,"$$released",build/apt-$*))
 	@touch $@
 
 # Compiles the programs if they are for another architecture, and packs them: architecture, folder.

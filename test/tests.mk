@@ -74,7 +74,7 @@ for-stories: setup host-packages bin/gotestsum
 	@flock . go test -c -vet=off -o build/e2e.test ./test/e2e
 for-servers: images bin/pebble
 	@$(SUDO) ./test/image/dockercli.sh
-for-upgrades: test-packages
+for-upgrades: next-release
 for-swarm: setup
 	@$(SUDO) ./test/bench/swarmroot.sh
 for-debian13:

@@ -20,6 +20,7 @@ import (
 	"github.com/cuemby/warren/test/cluster"
 	"github.com/cuemby/warren/test/image"
 	"github.com/cuemby/warren/test/machine"
+	"github.com/cuemby/warren/test/released"
 )
 
 // "make host-packages" creates Warren's packages, and an apt repository with the .deb packages.
@@ -48,15 +49,17 @@ func TestInstalledPackages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	last, _ := released.Last()
 	all := maps.Clone(commands)
 	all["repository"] = tell(func(s *story, names []string) error {
 		if len(names) > 1 && names[0] == "--released" {
-			return addRepository(s, repository+"-"+names[1], names[2:])
+			return addRepository(s, repository+"-"+strings.Replace(names[1], "last", last, 1), names[2:])
 		}
 		return addRepository(s, repository, names)
 	})
 	all["release"] = tell(func(s *story, names []string) error { return addRepository(s, repositoryOfNext, names) })
 	all["stored"] = tell(putStoredData)
+	all["drill"] = tell(putDrillApplication)
 	all["publish"] = publishRelease
 	all["rpm"] = runRPM
 	all["rpms"] = tell(putRPMs)
@@ -71,6 +74,7 @@ func TestInstalledPackages(t *testing.T) {
 			if err != nil {
 				return err
 			}
+			env.Setenv("LAST", "v"+last)
 			return newStory(ctx, env, options, images)
 		},
 		Cmds: all,
@@ -115,10 +119,11 @@ func putRPMs(s *story, names []string) error {
 
 // addRepository configures machines so that apt installs packages only from one repository. It
 // implements two script commands. After the command "repository", the machines find the packages
-// that are being tested, or with --released, those of the release 0.2.0 or 0.3.0. After the
-// command "release", they also find a later version, as after a new release.
+// that are being tested, or with --released, those of 0.2.0, 0.3.0 or the last release, whose
+// version is $LAST. After the command "release", they also find a later version, as after a new
+// release.
 //
-//	repository [--released VERSION] M...
+//	repository [--released NUMBER|last] M...
 //	release M...
 func addRepository(s *story, repository string, names []string) error {
 	if _, err := os.Stat(repository); err != nil {
@@ -184,6 +189,28 @@ func putStoredData(s *story, args []string) error {
 		return fmt.Errorf("unpack %s: %w: %s", archive, err, said)
 	}
 	return nil
+}
+
+// putDrillApplication runs the script command "drill M". It copies the Compose file of the drill to
+// /root/compose.yaml on machine M, and puts the images of its servers into the registry.
+func putDrillApplication(s *story, args []string) error {
+	machines, err := s.machines(args, 1, 1)
+	if err != nil {
+		return err
+	}
+	compose, err := os.ReadFile("../drill/compose.yaml")
+	if err != nil {
+		return err
+	}
+	etcd, err := image.Etcd(s.ctx, "../image/etcd.sh")
+	if err != nil {
+		return err
+	}
+	return errors.Join(
+		machines[0].WriteFile(s.ctx, "/root/compose.yaml", compose, 0o600),
+		image.Push(s.ctx, etcd, s.lab.Registry()+"/etcd:3", s.lab.RegistryTransport()),
+		pushPostgres(s, nil),
+	)
 }
 
 // runRPM runs the script command "rpm M ARG...". It runs the host's rpm program for the disk of

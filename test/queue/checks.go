@@ -43,7 +43,8 @@ var checksAtOnce = map[lane]int{alone: 1, goTests: 3, stories: 3}
 
 // preparations are the targets of make that checks need, with their durations on a new machine.
 var preparations = map[string]time.Duration{
-	"for-stories": time.Minute, "for-servers": 2 * time.Minute, "for-upgrades": 5 * time.Minute,
+	"for-stories": time.Minute, "for-servers": 2 * time.Minute, "for-upgrades": time.Minute,
+	"last-release": 2 * time.Minute, "older-releases": 4 * time.Minute,
 	"tools-image": time.Minute, "for-swarm": time.Minute, "for-debian13": time.Minute,
 	"for-race": 6 * time.Minute, "for-kernel": 2 * time.Minute, "for-arm64": 6 * time.Minute,
 }
@@ -111,7 +112,9 @@ var scriptFolders = map[string]struct {
 
 var (
 	testFunction = regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\)`)
-	usesServers  = regexp.MustCompile(`(?m)^(postgres|apps|acme|docker)\b`)
+	usesServers  = regexp.MustCompile(`(?m)^(postgres|apps|acme|docker|drill)\b`)
+	usesLast     = regexp.MustCompile(`(?m)^repository --released last `)
+	usesOlder    = regexp.MustCompile(`(?m)^repository --released \d`)
 	coversLine   = regexp.MustCompile(`(?m)^(?:#|//) covers: (.*)$`)
 )
 
@@ -170,6 +173,12 @@ func storiesIn(files tree, file string) (checks []*check) {
 				c.needs = append(c.needs, "tools-image")
 			case usesServers.MatchString(files[script]):
 				c.needs = append(c.needs, "for-servers")
+			}
+			if usesLast.MatchString(files[script]) {
+				c.needs = append(c.needs, "last-release")
+			}
+			if usesOlder.MatchString(files[script]) {
+				c.needs = append(c.needs, "older-releases")
 			}
 			checks = append(checks, c)
 		}
