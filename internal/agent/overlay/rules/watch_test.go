@@ -41,7 +41,7 @@ func TestDeletedPacketRulesRestored(t *testing.T) {
 		attacks := [][]string{
 			{program, "-F"},
 			{program, "-F", "FORWARD"},
-			{"sh", "-c", program + " -F && " + program + " -X"},
+			deleteChains(program),
 			{program, "-D", "WARREN-FORWARD", "2"},
 		}
 		if w.variant.backend == Nftables {
@@ -52,7 +52,7 @@ func TestDeletedPacketRulesRestored(t *testing.T) {
 		} else {
 			attacks = append(attacks,
 				[]string{program, "-t", "nat", "-F"},
-				[]string{"sh", "-c", program + " -t nat -F && " + program + " -t nat -X"},
+				deleteChains(program+" -t nat"),
 				[]string{program, "-t", "nat", "-F", "WARREN-VIPS"})
 		}
 		if w.variant.ipv6 {
@@ -101,6 +101,13 @@ func TestDeletedPacketRulesRestored(t *testing.T) {
 			}
 		}
 	})
+}
+
+// deleteChains returns a command that empties and deletes all chains. These are two steps, and Watch may
+// use the chains again in between. Then the second step fails, but only with one of these errors.
+func deleteChains(iptables string) []string {
+	return []string{"sh", "-c", iptables + " -F && { said=$(" + iptables + " -X 2>&1) || " +
+		`echo "$said" | grep -E 'resource busy|Too many links|not empty'; }`}
 }
 
 // sameLines reports whether two texts have the same lines in any order. The order does not matter,
