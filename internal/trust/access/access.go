@@ -61,11 +61,11 @@ func (r Rules) Check(who caller.Caller, procedure string) error {
 	case who.Role == warrenv1.Role_ROLE_ANONYMOUS:
 		return refuse(connect.CodeUnauthenticated, "no certificate: run warrenctl on a manager's machine as root, or with a context from `warrenctl user create`")
 	}
-	return refuseRole(who, callName(procedure), declared.GetRoles())
+	return refuse(connect.CodePermissionDenied, "%s", missingRole(who, callName(procedure), declared.GetRoles()))
 }
 
-// refuseRole returns the error for a caller who has none of the roles that a command needs.
-func refuseRole(who caller.Caller, command string, roles []warrenv1.Role) error {
+// missingRole returns the refusal for a caller who has none of the roles that a command needs.
+func missingRole(who caller.Caller, command string, roles []warrenv1.Role) string {
 	needed := list(roles)
 	if pki.IsStackUser(who.Role) && !slices.ContainsFunc(roles, pki.IsStackUser) {
 		needed += ", for the whole cluster"
@@ -73,7 +73,7 @@ func refuseRole(who caller.Caller, command string, roles []warrenv1.Role) error 
 	if pki.IsUser(who.Role) && slices.Contains(roles, warrenv1.Role_ROLE_ADMIN) {
 		needed += ": ask " + whoCan(roles, who.Role)
 	}
-	return refuse(connect.CodePermissionDenied, "%s may not run %s: this needs the role %s", who, command, needed)
+	return fmt.Sprintf("%s may not run %s: this needs the role %s", who, command, needed)
 }
 
 func refuse(code connect.Code, format string, args ...any) error {

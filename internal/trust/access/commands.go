@@ -1,6 +1,7 @@
 package access
 
 import (
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -19,7 +20,7 @@ func CheckCommand(who caller.Caller, command string) error {
 	if !pki.IsUser(who.Role) || roles == nil || slices.Contains(roles, who.Role) {
 		return nil
 	}
-	return refuseRole(who, quote(command), roles)
+	return errors.New(missingRole(who, quote(command), roles))
 }
 
 // RolesFor returns the roles of users that may run a command. It returns nil if the command is unknown,
