@@ -215,6 +215,7 @@ func steerNode(ts *testscript.TestScript, _ bool, args []string) {
 			ts.Check(n.StartIngress(c.ctx))
 		case "renew":
 			ts.Check(n.Renew(c.ctx))
+			ts.Check(c.AwaitRotation(c.ctx, host))
 		case "cut", "mend":
 			n.Cut(args[0] == "cut")
 		case "ipv6":
