@@ -1,9 +1,13 @@
 package requests
 
 import (
+	"context"
+
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
+	"github.com/cuemby/warren/internal/trust/caller"
+	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -38,12 +42,13 @@ func checkQuotas(before, after state.Snapshot, changes []state.Change) error {
 	return nil
 }
 
-// AddQuota adds the stack's quota to an entry, and what the stack may use, if there is a quota or
-// if users of the stack have pushed images.
-func AddQuota(s state.Snapshot, entry *warrenv1.StackEntry) {
+// AddQuota adds the stack's quota to an entry, and what the stack may use, if there is a quota, if
+// users of the stack have pushed images, or if the caller is such a user.
+func AddQuota(ctx context.Context, s state.Snapshot, entry *warrenv1.StackEntry) {
 	stack := entry.GetStack().GetMeta().GetId()
 	images := StackImageSpace(s, stack)
-	if entry.Quota = s.Cluster().GetSpec().GetStackQuotas()[stack]; entry.Quota != nil || images > 0 {
+	entry.Quota = s.Cluster().GetSpec().GetStackQuotas()[stack]
+	if entry.Quota != nil || images > 0 || pki.IsStackUser(caller.From(ctx).Role) {
 		used := useOf(s, stack)
 		entry.Used = &warrenv1.StackQuota{NanoCpus: used.NanoCPUs, MemoryBytes: used.MemoryBytes, Tasks: uint32(used.Tasks)}
 		entry.Used.ImageSpaceBytes, entry.Used.MirroredBytes = images, used.MirroredBytes

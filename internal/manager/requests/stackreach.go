@@ -26,7 +26,6 @@ func reachOf(s state.Snapshot, o state.Object) []reach.Use {
 // checkReach returns an error if the changes let the user's stacks reach more outside them than before.
 // `before` and `after` are the states around the changes.
 func (u StackUser) checkReach(before, after state.Snapshot, changes []state.Change) error {
-	const remedy = "ask an operator of the whole cluster to deploy this change; later deploys may contain it"
 	foreign := func(s state.Snapshot, o state.Object) []reach.Use {
 		return slices.DeleteFunc(reachOf(s, o), func(use reach.Use) bool { return !u.isForeign(s, use) })
 	}
@@ -49,10 +48,24 @@ func (u StackUser) checkReach(before, after state.Snapshot, changes []state.Chan
 			if limits := had.Limits(use); limits != "" {
 				text += " in a new way (so far: " + limits + ")"
 			}
-			return u.refuse("and its programs may not use %s: %s", text, remedy)
+			return u.refuse("and its programs may not use %s: ask %s to deploy this change; later deploys may contain it",
+				text, whoMayGrant(before, after, c.After))
 		}
 	}
 	return nil
+}
+
+// whoMayGrant returns who can deploy an object that reaches something outside its stack.
+func whoMayGrant(before, after state.Snapshot, o state.Object) string {
+	onNodes := slices.ContainsFunc(reachOf(after, o), func(use reach.Use) bool { return use.Kind == reach.Node })
+	if volume, is := o.(*warrenv1.Volume); is {
+		options := volume.GetSpec().GetOptions()
+		onNodes = specs.NodeFolder(options) != "" && !reach.IsOffered(before, options)
+	}
+	if onNodes && before.Cluster().GetSpec().GetReserveHostAccess() {
+		return "an admin"
+	}
+	return "an operator of the whole cluster"
 }
 
 // whyForeign continues the text of a use if it does not say why others are affected.

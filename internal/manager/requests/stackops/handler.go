@@ -108,14 +108,14 @@ func (h *Handler) ListStacks(ctx context.Context, req *warrenv1.ListStacksReques
 		}
 		entry := cmp.Or(entries[name], &warrenv1.StackEntry{})
 		entry.Stack, entry.Condition = stack, judge.OfStack(stack)
-		requests.AddQuota(s, entry)
+		requests.AddQuota(ctx, s, entry)
 		res.Stacks = append(res.Stacks, entry)
 	}
 	return res, nil
 }
 
 // GetStack implements warrenv1connect.StackServiceHandler.
-func (h *Handler) GetStack(_ context.Context, req *warrenv1.GetStackRequest) (*warrenv1.GetStackResponse, error) {
+func (h *Handler) GetStack(ctx context.Context, req *warrenv1.GetStackRequest) (*warrenv1.GetStackResponse, error) {
 	s := h.Store.Snapshot()
 	stack, err := FindStack(s, req.GetName())
 	if err != nil {
@@ -129,7 +129,7 @@ func (h *Handler) GetStack(_ context.Context, req *warrenv1.GetStackRequest) (*w
 			entry.Converged++
 		}
 	}
-	requests.AddQuota(s, entry)
+	requests.AddQuota(ctx, s, entry)
 	return &warrenv1.GetStackResponse{Entry: entry, Deploy: s.StackDeploy(req.GetName(), stack.GetDeploy())}, nil
 }
 
