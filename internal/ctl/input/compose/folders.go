@@ -52,7 +52,10 @@ func (c *converter) bindSource(at Position, v *types.ServiceVolumeConfig) string
 	}
 	folder := c.stack.Folder(name)
 	if folder == nil && len(c.stack.Spec.GetFolders()) == maxFolders {
-		c.problem(at, "a deploy is limited to 1,000 sources of bind mounts: mount the folders around them")
+		const limit = "a deploy is limited to 1,000 sources of bind mounts: mount the folders around them"
+		if !slices.ContainsFunc(c.problems, func(p Problem) bool { return p.Text == limit }) {
+			c.problem(at, limit)
+		}
 		return source
 	}
 	if folder == nil {

@@ -56,6 +56,8 @@ func (c *converter) mirrorSize(key string, v types.VolumeConfig) int64 {
 		notSize = size.UnmarshalText(fmt.Append(nil, given))
 	}
 	switch {
+	case chosen && settings["mirrored"] == nil:
+		wrong("mirrored", "mirrored has no value: write true or false")
 	case chosen && notBool != nil:
 		wrong("mirrored", "mirrored must be true or false, not %q", text)
 	case !mirrored: // mirrored: ${MIRRORED} lets one file serve clusters with and without mirrors

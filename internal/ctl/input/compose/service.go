@@ -90,6 +90,9 @@ func (s *serviceConverter) check() {
 		if len(s.from.Tmpfs) > len(s.from.Volumes) && e.Field == "task.container.mounts" {
 			at, key = s.at.near("tmpfs"), "tmpfs" // both keys add mounts
 		}
+		if key == "networks" && strings.HasSuffix(e.Field, ".aliases") {
+			key += ": aliases"
+		}
 		s.wrong(at, "%s: %s", key, e.Text())
 		return
 	}
