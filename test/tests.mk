@@ -22,10 +22,10 @@ test-all: can-run queue-program ## Run all checks that have not passed on this c
 	@$(call queue,$(SELECTION))
 
 test-change: can-run queue-program ## Run the checks that cover the changes since BASE=origin/main (also with the variables of test-all)
-	@$(call queue,$(SELECTION) -base '$(BASE)')
+	@$(call queue,$(SELECTION) -base $(call quoted,BASE))
 
 test-list: queue-program ## Print the queue of checks, and when each last passed (RUN=regexp, BASE=commit)
-	@$(call queue,$(SELECTION) -list $(if $(filter-out file,$(origin BASE)),-base '$(BASE)'))
+	@$(call queue,$(SELECTION) -list $(if $(filter-out file,$(origin BASE)),-base $(call quoted,BASE)))
 
 e2e: can-run setup with-dashboard bin/gotestsum bin/pebble ## Run the scripts in test/e2e/scripts whose name matches RUN=regexp
 	@[[ ! tools-crun =~ $$(echo '$(RUN)') ]] || $(SUDO) ./test/machine/toolsimage.sh
@@ -104,7 +104,9 @@ UNITS       = ./test/dashboard ./internal/manager/simulation ./test/machine $$(g
 # scrypt, which has no goroutines, would be five times as slow with the race detector.
 export RACE := -race -gcflags=golang.org/x/crypto/scrypt=-race=false
 
-SELECTION = -run '$(value RUN)' $(if $(SKIP),-skip '$(value SKIP)') $(if $(MINUTES),-minutes '$(MINUTES)') $(if $(AGAIN),-again)
+# The value of a variable as one word for the shell.
+quoted    = '$(subst ','\'',$(value $(1)))'
+SELECTION = -run $(call quoted,RUN) $(if $(SKIP),-skip $(call quoted,SKIP)) $(if $(MINUTES),-minutes $(call quoted,MINUTES)) $(if $(AGAIN),-again)
 
 # Runs the queue with some flags. It must be root to end a check that hangs. So afterwards, the user
 # gets back the files that it has built.

@@ -47,8 +47,11 @@ func main() {
 }
 
 func work(o *options) error {
-	if o.record == "" || flag.NArg() > 0 || !(o.minutes >= 0 && o.minutes < 1e6) {
-		return errors.New("expected -record, no arguments, and 0 or more minutes: run \"make help\"")
+	if o.record == "" || flag.NArg() > 0 {
+		return errors.New("expected -record, and no arguments: run \"make help\"")
+	}
+	if !(o.minutes >= 0 && o.minutes < 1e6) {
+		return errors.New("MINUTES must be a positive number, or 0 for no limit")
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
