@@ -16,7 +16,7 @@ func TestClientsCannotSetForwardedHeaders(t *testing.T) {
 	in.serve(t, "app", describeRequest, &warrenv1.Route{Host: "app.test", ForwardAuth: authAt("/verify", "X-Forwarded-Role")})
 	in.serve(t, "auth", func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("X-Forwarded-Role", "auth") })
 	var sent []string
-	for _, name := range strings.Fields("Uri Method Scheme Tls-Client-Cert Port Prefix Role User Email") {
+	for name := range strings.FieldsSeq("Uri Method Scheme Tls-Client-Cert Port Prefix Role User Email") {
 		sent = append(sent, "X-Forwarded-"+name, "client")
 	}
 	for _, c := range []struct {

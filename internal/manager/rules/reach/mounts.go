@@ -103,14 +103,15 @@ func (l *list) storage(options map[string]string, mode Mode, subpath string) {
 	if specs.IsLocalVolume(options) || options["type"] == "tmpfs" {
 		return
 	}
-	text, flags := fmt.Sprintf("the files %s (%s)", options["device"], options["type"]), map[string]bool{}
+	words, flags := []string{fmt.Sprintf("the files %s (%s)", options["device"], options["type"])}, map[string]bool{}
 	for option := range strings.SplitSeq(options["o"], ",") {
 		key, value, _ := strings.Cut(strings.TrimSpace(option), "=")
 		flags[key] = true
 		if key == "addr" || key == "ip" {
-			text += " of " + value
+			words = append(words, value)
 		}
 	}
+	text := strings.Join(words, " of ")
 	if flags["ro"] && !flags["rw"] {
 		mode = Read
 	}
