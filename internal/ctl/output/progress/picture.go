@@ -208,6 +208,10 @@ type entry struct {
 
 func (j *journal) draw(trackers []*Tracker, now time.Time) time.Time {
 	var next time.Time
+	working := func(t *Tracker) bool {
+		verdict, _ := t.Verdict(now)
+		return verdict == Working
+	}
 	for _, t := range trackers {
 		verdict, _ := t.Verdict(now)
 		last, printed := j.last[t]
@@ -243,6 +247,9 @@ func (j *journal) draw(trackers []*Tracker, now time.Time) time.Time {
 			}
 		}
 		j.print(t, e, last)
+		if verdict == Stuck && t.rests && slices.ContainsFunc(trackers, working) { // the final error can come much later
+			j.stream.Printf("%s: %s; waiting for the other services", t.target.Name, t.gist)
+		}
 		j.last[t] = e
 	}
 	return next

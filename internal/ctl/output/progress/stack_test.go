@@ -62,6 +62,26 @@ func TestStackServiceFailsIfItsRolloutRollsBack(t *testing.T) {
 	}
 }
 
+func TestRollbackReportedWhileOtherServiceWorks(t *testing.T) {
+	web := NewTracker(Target{Name: "web", Rollout: true}, Limits{}, epoch)
+	back := &warrenv1.Rollout{From: 3, To: 2, Rollback: true, State: warrenv1.RolloutState_ROLLOUT_STATE_COMPLETE, Message: "too slow"}
+	reverted := revised(2, back, running)
+	reverted.Service.Reverted = true
+	web.Observe(reverted, nil, epoch)
+	migrate := NewTracker(Target{Name: "migrate"}, Limits{}, epoch)
+	migrate.Observe(told(starting), nil, epoch)
+
+	var seen bytes.Buffer
+	picture := newPicture(output.Stream{Writer: &seen})
+	for range 2 {
+		picture.draw([]*Tracker{web, migrate}, epoch)
+	}
+	const want = "web: rolled back to revision 2: too slow; waiting for the other services\n"
+	if strings.Count(seen.String(), want) != 1 {
+		t.Errorf("got %q, want %q once", &seen, want)
+	}
+}
+
 func TestStackServicesStuckIfDependencyFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var seen bytes.Buffer
