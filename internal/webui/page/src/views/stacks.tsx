@@ -7,6 +7,7 @@ import { Changes } from "../compose.tsx";
 import { conditionColumn, isProblem, problemsFirst, Status, stateWord } from "../condition.tsx";
 import { Events, useChanges } from "../events.tsx";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
+import { ServiceKind } from "../gen/warren/v1/overview_pb.ts";
 import { ServiceSpecSchema } from "../gen/warren/v1/service_pb.ts";
 import { type StackDeploy, type StackEntry, StackService, type StackSpec } from "../gen/warren/v1/stack_pb.ts";
 import { allServices, allStacks } from "../state.ts";
@@ -25,7 +26,7 @@ export function Stacks() {
 			(p) => p.stacks,
 		);
 	const tally = (s: StackEntry) => {
-		const services = servicesOf(nameOf(s));
+		const services = servicesOf(nameOf(s)).filter((s) => s.kind !== ServiceKind.JOB);
 		return `${services.filter((s) => !isProblem(s.condition)).length} of ${services.length} OK`;
 	};
 	return (
