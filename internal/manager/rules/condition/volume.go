@@ -218,6 +218,8 @@ func (s Judge) withoutNode(t *warrenv1.Task, copies ...*warrenv1.VolumeCopy) str
 		return "if it is gone for good, see what its removal loses: `warrenctl node rm --force --dry-run " +
 			s.NodeName(copies[0].GetNodeId()) + "`; the task then starts with an empty volume, " +
 			"and programs such as etcd accept it only as a new member"
+	case len(s.Service(t.GetServiceId()).GetSpec().GetPlacement().GetConstraints()) > 0:
+		return strings.ReplaceAll(startEmpty, "{service}", t.GetServiceName()) + ", if the constraints allow another node"
 	default:
 		return strings.ReplaceAll(startEmpty, "{service}", t.GetServiceName())
 	}
