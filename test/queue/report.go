@@ -89,7 +89,9 @@ func (r *runner) report(ctx context.Context, queue []*check) error {
 func printQueue(out io.Writer, queue []*check, r record) {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "CHECK\tSTATE\tLAST PASS\tTAKES")
+	var total time.Duration
 	for _, c := range queue {
+		total += r.expected(c)
 		takes := r.expected(c).Round(time.Second).String()
 		if r[c.name].Took == 0 {
 			takes += " (estimate)"
@@ -97,6 +99,7 @@ func printQueue(out io.Writer, queue []*check, r record) {
 		fmt.Fprintf(table, "%s\t%v\t%s\t%s\n", c.name, r.urgency(c), lastPass(r[c.name]), takes)
 	}
 	_ = table.Flush()
+	fmt.Fprintf(out, "%d checks, which take %v one after another\n", len(queue), total.Round(time.Minute))
 }
 
 func lastPass(e entry) string {
