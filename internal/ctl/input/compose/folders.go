@@ -56,6 +56,7 @@ func (c *converter) bindSource(at Position, v *types.ServiceVolumeConfig) string
 		if !slices.ContainsFunc(c.problems, func(p Problem) bool { return p.Text == limit }) {
 			c.problem(at, limit)
 		}
+		c.broken[at] = true // later checks would miss the folder
 		return source
 	}
 	if folder == nil {

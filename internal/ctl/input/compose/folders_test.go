@@ -96,14 +96,14 @@ services:
 
 func TestTooManySources(t *testing.T) {
 	text := []byte("services:\n")
-	for i := range 1001 {
+	for i := range 1100 {
 		if i%250 == 0 {
 			text = fmt.Appendf(text, "  s%d:\n    image: web\n    volumes:\n", i)
 		}
 		text = fmt.Appendf(text, "      - ./%d:/%[1]d\n", i)
 	}
 	_, err := compose.Load(t.Context(), compose.Options{Name: "shop", Dir: t.TempDir(), Files: []string{"-"}, Stdin: bytes.NewReader(text)})
-	if err == nil || !strings.Contains(err.Error(), "limited to 1,000 sources") {
-		t.Errorf("got %v", err)
+	if err == nil || !strings.Contains(err.Error(), "limited to 1,000 sources") || strings.Contains(err.Error(), "\n") {
+		t.Errorf("got %v, want only the limit", err)
 	}
 }
