@@ -15,7 +15,7 @@ import (
 const mirrorExample = "x-warren: {mirrored: true, size: 20G}"
 
 // mirrorSize reads x-warren of a volume. It returns the size of a mirrored volume, and otherwise 0. It
-// warns of all keys that it does not understand, because a volume must never stay plain unnoticed. Only
+// warns of all keys that it does not understand, so that the user notices a missing mirror. Only
 // the key mirrored can make the file invalid: earlier versions ignored x-warren here.
 func (c *converter) mirrorSize(key string, v types.VolumeConfig) int64 {
 	extension := v.Extensions["x-warren"]
