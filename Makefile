@@ -183,3 +183,7 @@ bin/docker-compose: tools/compose/go.mod tools/compose/go.sum
 bin/pebble: go.mod
 	@$(COMPILE) -o $@ github.com/letsencrypt/pebble/v2/cmd/pebble
 	@touch $@
+
+# The engine of the backups of stacks. The daemons find it beside themselves.
+bin/warren-restic: $(wildcard tools/restic/*)
+	@$(call timed,restic,./tools/restic/build.sh $(HOST) $@)
