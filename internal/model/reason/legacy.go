@@ -52,7 +52,7 @@ const retrying = "trying again: "
 func outdated(s *warrenv1.TaskStatus) bool {
 	code := s.GetReason().GetCode()
 	unplaced := code == warrenv1.ReasonCode_REASON_CODE_NO_NODE_FITS || code == warrenv1.ReasonCode_REASON_CODE_NOT_PLACEABLE ||
-		code == warrenv1.ReasonCode_REASON_CODE_WAITS_FOR_SERVICE
+		code == warrenv1.ReasonCode_REASON_CODE_WAITS_FOR_SERVICE || code == warrenv1.ReasonCode_REASON_CODE_WAITS_FOR_RESTORE
 	if code == warrenv1.ReasonCode_REASON_CODE_WAITS_FOR_PROVIDER || s.GetReason().GetMirror() != nil {
 		return false // both the managers and agents write these, and only when all managers know them
 	}

@@ -30,6 +30,9 @@ func BackupOf(spec *warrenv1.ScheduleSpec) *warrenv1.ScheduledBackup {
 	if b := spec.GetClusterBackup(); b != nil {
 		return b
 	}
+	if b := spec.GetStackBackup(); b != nil {
+		return b.GetBackup()
+	}
 	return spec.GetVolumeBackup().GetBackup()
 }
 

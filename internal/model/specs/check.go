@@ -27,6 +27,7 @@ func Check(spec *warrenv1.ServiceSpec) []reason.Problem {
 	c.attached(spec)
 	c.routes(spec)
 	c.autoUpdate(spec)
+	c.backup(spec)
 	for i, word := range spec.GetTask().GetHealth().GetExec().GetCommand() {
 		c.argument(element("task.health.exec.command", i), "the command", word)
 	}

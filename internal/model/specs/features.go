@@ -81,6 +81,8 @@ func FeatureName(f warrenv1.AgentFeature) string {
 		return "files and folders of Compose files"
 	case warrenv1.AgentFeature_AGENT_FEATURE_MIRRORS:
 		return "mirrored volumes"
+	case warrenv1.AgentFeature_AGENT_FEATURE_STACK_BACKUPS:
+		return "backups of stacks"
 	}
 	return "a setting of the service"
 }

@@ -54,7 +54,7 @@ func callName(procedure string) string {
 func quote(command string) string { return fmt.Sprintf("%q", "warrenctl "+command) }
 
 // commands lists the commands of warrenctl by the names of the RPCs that decide who may run them. The
-// first command of an RPC names it in refusals. A flag is listed if it needs a higher role than its
+// first command of an RPC names it in refusals. A flag is listed if it needs other roles than its
 // command.
 var commands = map[string][]string{
 	"AcceptRollback":      {"service accept"},
@@ -62,11 +62,13 @@ var commands = map[string][]string{
 	"AddAddress":          {"address add"},
 	"AdoptVolume":         {"volume adopt"},
 	"AttachTask":          {"attach"},
+	"BackUpStack":         {"stack backup"},
 	"BackUpVolume":        {"volume backup"},
 	"BackupCluster":       {"cluster backup save"},
 	"CheckBlobs":          {"image push"},
 	"CheckCluster":        {"cluster check"},
 	"CheckNetwork":        {"network check"},
+	"CopyFromBackup":      {"volume restore --output"},
 	"CopyFromTask":        {"cp"},
 	"CopyToTask":          {"cp"},
 	"CreateAlertReceiver": {"alert create"},
@@ -131,6 +133,7 @@ var commands = map[string][]string{
 	"ListSchedules":       {"schedule ls"},
 	"ListSecrets":         {"secret ls", "config ls", "registry ls"},
 	"ListServices":        {"service ls", "job ls"},
+	"ListStackBackups":    {"stack backup ls"},
 	"ListStackDeploys":    {"stack history"},
 	"ListStacks":          {"stack ls", "stack quota"},
 	"ListTasks":           {"task ls", "service ps", "job ps", "stack ps"},
@@ -142,6 +145,7 @@ var commands = map[string][]string{
 	"MoveRoute":           {"route move"},
 	"MoveVolume":          {"volume move"},
 	"PauseRollout":        {"service pause"},
+	"PlanStackBackup":     {"stack backup"},
 	"PromoteRollout":      {"service promote"},
 	"PruneImages":         {"system prune"},
 	"PruneVolumes":        {"volume prune"},
@@ -154,6 +158,7 @@ var commands = map[string][]string{
 	"ResolveImage":        {"stack deploy"},
 	"RestoreLatestBackup": {"volume restore"},
 	"RestoreManager":      {"cluster restore"},
+	"RestoreStack":        {"stack restore", "volume restore --at", "volume restore --backup"},
 	"RestoreVolume":       {"volume restore"},
 	"ResumeRollout":       {"service resume"},
 	"RevokeNodes":         {"node revoke"},
@@ -167,6 +172,7 @@ var commands = map[string][]string{
 	"StopJob":             {"job stop"},
 	"StreamLogs":          {"logs", "service logs", "job logs", "task logs", "stack logs", "schedule logs"},
 	"TestAlert":           {"alert test"},
+	"TestBackupTarget":    {"stack backup --schedule", "stack backup --to"},
 	"UnlockManager":       {"cluster unlock"},
 	"UpdateAddress":       {"address update"},
 	"UpdateAlertReceiver": {"alert pause", "alert resume"},

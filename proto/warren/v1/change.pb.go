@@ -41,6 +41,8 @@ const (
 	ChangeCause_CHANGE_CAUSE_AUTOMATIC_ROLLBACK ChangeCause = 7
 	// A service in depends_on has changed: see Dependency.restart.
 	ChangeCause_CHANGE_CAUSE_DEPENDENCY ChangeCause = 8
+	// A user has restored a backup of the stack. The service starts like a new one, without a rollout.
+	ChangeCause_CHANGE_CAUSE_RESTORE ChangeCause = 9
 )
 
 // Enum value maps for ChangeCause.
@@ -55,6 +57,7 @@ var (
 		6: "CHANGE_CAUSE_ABORT",
 		7: "CHANGE_CAUSE_AUTOMATIC_ROLLBACK",
 		8: "CHANGE_CAUSE_DEPENDENCY",
+		9: "CHANGE_CAUSE_RESTORE",
 	}
 	ChangeCause_value = map[string]int32{
 		"CHANGE_CAUSE_UNSPECIFIED":        0,
@@ -66,6 +69,7 @@ var (
 		"CHANGE_CAUSE_ABORT":              6,
 		"CHANGE_CAUSE_AUTOMATIC_ROLLBACK": 7,
 		"CHANGE_CAUSE_DEPENDENCY":         8,
+		"CHANGE_CAUSE_RESTORE":            9,
 	}
 )
 
@@ -351,7 +355,7 @@ const file_warren_v1_change_proto_rawDesc = "" +
 	"\rAwaitedChange\x12 \n" +
 	"\aservice\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x05R\aservice\x12\x1e\n" +
 	"\x06number\x18\x02 \x01(\x04B\x06ҥ\x19\x02\b\x05R\x06number\x12\"\n" +
-	"\brevision\x18\x03 \x01(\x04B\x06ҥ\x19\x02\b\x05R\brevision*\xd4\x02\n" +
+	"\brevision\x18\x03 \x01(\x04B\x06ҥ\x19\x02\b\x05R\brevision*\xf6\x02\n" +
 	"\vChangeCause\x12$\n" +
 	"\x18CHANGE_CAUSE_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x05\x12\x1d\n" +
 	"\x11CHANGE_CAUSE_USER\x10\x01\x1a\x06ڥ\x19\x02\b\x05\x12\x1f\n" +
@@ -361,7 +365,8 @@ const file_warren_v1_change_proto_rawDesc = "" +
 	"\x15CHANGE_CAUSE_ROLLBACK\x10\x05\x1a\x06ڥ\x19\x02\b\x05\x12\x1e\n" +
 	"\x12CHANGE_CAUSE_ABORT\x10\x06\x1a\x06ڥ\x19\x02\b\x05\x12+\n" +
 	"\x1fCHANGE_CAUSE_AUTOMATIC_ROLLBACK\x10\a\x1a\x06ڥ\x19\x02\b\x05\x12#\n" +
-	"\x17CHANGE_CAUSE_DEPENDENCY\x10\b\x1a\x06ڥ\x19\x02\b\x05*\xc5\x01\n" +
+	"\x17CHANGE_CAUSE_DEPENDENCY\x10\b\x1a\x06ڥ\x19\x02\b\x05\x12 \n" +
+	"\x14CHANGE_CAUSE_RESTORE\x10\t\x1a\x06ڥ\x19\x02\b\x05*\xc5\x01\n" +
 	"\fChangeResult\x12%\n" +
 	"\x19CHANGE_RESULT_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x05\x12#\n" +
 	"\x17CHANGE_RESULT_SUCCEEDED\x10\x01\x1a\x06ڥ\x19\x02\b\x05\x12 \n" +

@@ -259,6 +259,8 @@ const (
 	AgentFeature_AGENT_FEATURE_FLOATING_ADDRESSES AgentFeature = 18
 	// Mirrored volumes. NodeFacts.mirrors says whether the machine has what they need.
 	AgentFeature_AGENT_FEATURE_MIRRORS AgentFeature = 19
+	// Backups and restores of stacks.
+	AgentFeature_AGENT_FEATURE_STACK_BACKUPS AgentFeature = 20
 )
 
 // Enum value maps for AgentFeature.
@@ -284,6 +286,7 @@ var (
 		17: "AGENT_FEATURE_PROCESS_SETTINGS",
 		18: "AGENT_FEATURE_FLOATING_ADDRESSES",
 		19: "AGENT_FEATURE_MIRRORS",
+		20: "AGENT_FEATURE_STACK_BACKUPS",
 	}
 	AgentFeature_value = map[string]int32{
 		"AGENT_FEATURE_UNSPECIFIED":            0,
@@ -306,6 +309,7 @@ var (
 		"AGENT_FEATURE_PROCESS_SETTINGS":       17,
 		"AGENT_FEATURE_FLOATING_ADDRESSES":     18,
 		"AGENT_FEATURE_MIRRORS":                19,
+		"AGENT_FEATURE_STACK_BACKUPS":          20,
 	}
 )
 
@@ -2812,7 +2816,7 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\x10NODE_STATE_READY\x10\x01\x12\x16\n" +
 	"\x12NODE_STATE_UNKNOWN\x10\x02\x12\x1b\n" +
 	"\x17NODE_STATE_DISCONNECTED\x10\x03\x12\x13\n" +
-	"\x0fNODE_STATE_DOWN\x10\x04*\xdd\x05\n" +
+	"\x0fNODE_STATE_DOWN\x10\x04*\x88\x06\n" +
 	"\fAgentFeature\x12\x1d\n" +
 	"\x19AGENT_FEATURE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15AGENT_FEATURE_SECRETS\x10\x01\x12\x19\n" +
@@ -2834,7 +2838,8 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\x1fAGENT_FEATURE_INTERNAL_NETWORKS\x10\x10\x1a\bڥ\x19\x04\b\x04\x10\x03\x12,\n" +
 	"\x1eAGENT_FEATURE_PROCESS_SETTINGS\x10\x11\x1a\bڥ\x19\x04\b\x04\x10\x03\x12.\n" +
 	" AGENT_FEATURE_FLOATING_ADDRESSES\x10\x12\x1a\bڥ\x19\x04\b\x04\x10\x03\x12#\n" +
-	"\x15AGENT_FEATURE_MIRRORS\x10\x13\x1a\bڥ\x19\x04\b\x04\x10\x03*_\n" +
+	"\x15AGENT_FEATURE_MIRRORS\x10\x13\x1a\bڥ\x19\x04\b\x04\x10\x03\x12)\n" +
+	"\x1bAGENT_FEATURE_STACK_BACKUPS\x10\x14\x1a\bڥ\x19\x04\b\x05\x10\x03*_\n" +
 	"\vIngressMark\x12\x1c\n" +
 	"\x18INGRESS_MARK_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14INGRESS_MARK_ALLOWED\x10\x01\x12\x18\n" +

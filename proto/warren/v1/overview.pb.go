@@ -265,8 +265,10 @@ type StackSummary struct {
 	Id   string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// The number of the current deploy.
-	Deploy        uint64     `protobuf:"varint,3,opt,name=deploy,proto3" json:"deploy,omitempty"`
-	Condition     *Condition `protobuf:"bytes,4,opt,name=condition,proto3" json:"condition,omitempty"`
+	Deploy    uint64     `protobuf:"varint,3,opt,name=deploy,proto3" json:"deploy,omitempty"`
+	Condition *Condition `protobuf:"bytes,4,opt,name=condition,proto3" json:"condition,omitempty"`
+	// The same as in StackEntry.
+	LastBackupAt  *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last_backup_at,json=lastBackupAt,proto3" json:"last_backup_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -325,6 +327,13 @@ func (x *StackSummary) GetDeploy() uint64 {
 func (x *StackSummary) GetCondition() *Condition {
 	if x != nil {
 		return x.Condition
+	}
+	return nil
+}
+
+func (x *StackSummary) GetLastBackupAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastBackupAt
 	}
 	return nil
 }
@@ -956,12 +965,13 @@ const file_warren_v1_overview_proto_rawDesc = "" +
 	" \x03(\v2\x17.warren.v1.StackSummaryR\x06stacks\x122\n" +
 	"\avolumes\x18\v \x03(\v2\x18.warren.v1.VolumeSummaryR\avolumes\x125\n" +
 	"\bmanagers\x18\f \x03(\v2\x19.warren.v1.ManagerSummaryR\bmanagers\x127\n" +
-	"\taddresses\x18\r \x03(\v2\x19.warren.v1.AddressSummaryR\taddresses\"~\n" +
+	"\taddresses\x18\r \x03(\v2\x19.warren.v1.AddressSummaryR\taddresses\"\xc0\x01\n" +
 	"\fStackSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06deploy\x18\x03 \x01(\x04R\x06deploy\x122\n" +
-	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\xb2\x01\n" +
+	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\x12@\n" +
+	"\x0elast_backup_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\flastBackupAt\"\xb2\x01\n" +
 	"\rVolumeSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
@@ -1078,29 +1088,30 @@ var file_warren_v1_overview_proto_depIdxs = []int32{
 	5,  // 7: warren.v1.WatchOverviewResponse.managers:type_name -> warren.v1.ManagerSummary
 	6,  // 8: warren.v1.WatchOverviewResponse.addresses:type_name -> warren.v1.AddressSummary
 	12, // 9: warren.v1.StackSummary.condition:type_name -> warren.v1.Condition
-	12, // 10: warren.v1.VolumeSummary.condition:type_name -> warren.v1.Condition
-	13, // 11: warren.v1.VolumeSummary.mirror:type_name -> warren.v1.MirrorState
-	14, // 12: warren.v1.ManagerSummary.manager:type_name -> warren.v1.Manager
-	15, // 13: warren.v1.AddressSummary.entry:type_name -> warren.v1.AddressEntry
-	16, // 14: warren.v1.NodeSummary.state:type_name -> warren.v1.NodeState
-	10, // 15: warren.v1.NodeSummary.since:type_name -> google.protobuf.Timestamp
-	17, // 16: warren.v1.NodeSummary.availability:type_name -> warren.v1.NodeAvailability
-	12, // 17: warren.v1.NodeSummary.condition:type_name -> warren.v1.Condition
-	0,  // 18: warren.v1.ServiceSummary.kind:type_name -> warren.v1.ServiceKind
-	18, // 19: warren.v1.ServiceSummary.progress:type_name -> warren.v1.ServiceProgress
-	19, // 20: warren.v1.ServiceSummary.rollout:type_name -> warren.v1.RolloutState
-	20, // 21: warren.v1.ServiceSummary.job:type_name -> warren.v1.JobState
-	12, // 22: warren.v1.ServiceSummary.condition:type_name -> warren.v1.Condition
-	21, // 23: warren.v1.TaskSummary.state:type_name -> warren.v1.TaskState
-	10, // 24: warren.v1.TaskSummary.since:type_name -> google.protobuf.Timestamp
-	22, // 25: warren.v1.TaskSummary.health:type_name -> warren.v1.HealthState
-	1,  // 26: warren.v1.OverviewService.WatchOverview:input_type -> warren.v1.WatchOverviewRequest
-	2,  // 27: warren.v1.OverviewService.WatchOverview:output_type -> warren.v1.WatchOverviewResponse
-	27, // [27:28] is the sub-list for method output_type
-	26, // [26:27] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	10, // 10: warren.v1.StackSummary.last_backup_at:type_name -> google.protobuf.Timestamp
+	12, // 11: warren.v1.VolumeSummary.condition:type_name -> warren.v1.Condition
+	13, // 12: warren.v1.VolumeSummary.mirror:type_name -> warren.v1.MirrorState
+	14, // 13: warren.v1.ManagerSummary.manager:type_name -> warren.v1.Manager
+	15, // 14: warren.v1.AddressSummary.entry:type_name -> warren.v1.AddressEntry
+	16, // 15: warren.v1.NodeSummary.state:type_name -> warren.v1.NodeState
+	10, // 16: warren.v1.NodeSummary.since:type_name -> google.protobuf.Timestamp
+	17, // 17: warren.v1.NodeSummary.availability:type_name -> warren.v1.NodeAvailability
+	12, // 18: warren.v1.NodeSummary.condition:type_name -> warren.v1.Condition
+	0,  // 19: warren.v1.ServiceSummary.kind:type_name -> warren.v1.ServiceKind
+	18, // 20: warren.v1.ServiceSummary.progress:type_name -> warren.v1.ServiceProgress
+	19, // 21: warren.v1.ServiceSummary.rollout:type_name -> warren.v1.RolloutState
+	20, // 22: warren.v1.ServiceSummary.job:type_name -> warren.v1.JobState
+	12, // 23: warren.v1.ServiceSummary.condition:type_name -> warren.v1.Condition
+	21, // 24: warren.v1.TaskSummary.state:type_name -> warren.v1.TaskState
+	10, // 25: warren.v1.TaskSummary.since:type_name -> google.protobuf.Timestamp
+	22, // 26: warren.v1.TaskSummary.health:type_name -> warren.v1.HealthState
+	1,  // 27: warren.v1.OverviewService.WatchOverview:input_type -> warren.v1.WatchOverviewRequest
+	2,  // 28: warren.v1.OverviewService.WatchOverview:output_type -> warren.v1.WatchOverviewResponse
+	28, // [28:29] is the sub-list for method output_type
+	27, // [27:28] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_overview_proto_init() }

@@ -141,6 +141,8 @@ const (
 	ReasonCode_REASON_CODE_MIRROR_UNSUPPORTED ReasonCode = 48
 	// Another node has taken over a mirrored volume of the task.
 	ReasonCode_REASON_CODE_MIRROR_TAKEN_OVER ReasonCode = 49
+	// The task waits until its stack is restored from a backup.
+	ReasonCode_REASON_CODE_WAITS_FOR_RESTORE ReasonCode = 50
 )
 
 // Enum value maps for ReasonCode.
@@ -196,6 +198,7 @@ var (
 		47: "REASON_CODE_WAITS_FOR_MIRROR",
 		48: "REASON_CODE_MIRROR_UNSUPPORTED",
 		49: "REASON_CODE_MIRROR_TAKEN_OVER",
+		50: "REASON_CODE_WAITS_FOR_RESTORE",
 	}
 	ReasonCode_value = map[string]int32{
 		"REASON_CODE_UNSPECIFIED":               0,
@@ -248,6 +251,7 @@ var (
 		"REASON_CODE_WAITS_FOR_MIRROR":          47,
 		"REASON_CODE_MIRROR_UNSUPPORTED":        48,
 		"REASON_CODE_MIRROR_TAKEN_OVER":         49,
+		"REASON_CODE_WAITS_FOR_RESTORE":         50,
 	}
 )
 
@@ -2042,7 +2046,7 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"\fMirrorReason\x12\x1e\n" +
 	"\x06volume\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x04R\x06volume\x124\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.warren.v1.MirrorStateB\x06ҥ\x19\x02\b\x04R\x05state\x12\x1c\n" +
-	"\x05nodes\x18\x03 \x03(\tB\x06ҥ\x19\x02\b\x04R\x05nodes*\xb1\x0e\n" +
+	"\x05nodes\x18\x03 \x03(\tB\x06ҥ\x19\x02\b\x04R\x05nodes*\xdc\x0e\n" +
 	"\n" +
 	"ReasonCode\x12\x1b\n" +
 	"\x17REASON_CODE_UNSPECIFIED\x10\x00\x12\x1c\n" +
@@ -2095,7 +2099,8 @@ const file_warren_v1_reason_proto_rawDesc = "" +
 	"\x1eREASON_CODE_WAITS_FOR_PROVIDER\x10.\x1a\bڥ\x19\x04\b\x04\x10\x03\x12*\n" +
 	"\x1cREASON_CODE_WAITS_FOR_MIRROR\x10/\x1a\bڥ\x19\x04\b\x04\x10\x03\x12,\n" +
 	"\x1eREASON_CODE_MIRROR_UNSUPPORTED\x100\x1a\bڥ\x19\x04\b\x04\x10\x03\x12+\n" +
-	"\x1dREASON_CODE_MIRROR_TAKEN_OVER\x101\x1a\bڥ\x19\x04\b\x04\x10\x03*\xc3\x03\n" +
+	"\x1dREASON_CODE_MIRROR_TAKEN_OVER\x101\x1a\bڥ\x19\x04\b\x04\x10\x03\x12)\n" +
+	"\x1dREASON_CODE_WAITS_FOR_RESTORE\x102\x1a\x06ڥ\x19\x02\b\x05*\xc3\x03\n" +
 	"\n" +
 	"NodeFilter\x12\x1b\n" +
 	"\x17NODE_FILTER_UNSPECIFIED\x10\x00\x12\x16\n" +

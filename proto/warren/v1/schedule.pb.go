@@ -10,6 +10,7 @@ import (
 	_ "buf.build/gen/go/bufbuild/protovalidate/protocolbuffers/go/buf/validate"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -470,6 +471,7 @@ type ScheduleSpec struct {
 	//	*ScheduleSpec_Job
 	//	*ScheduleSpec_ClusterBackup
 	//	*ScheduleSpec_VolumeBackup
+	//	*ScheduleSpec_StackBackup
 	Action        isScheduleSpec_Action `protobuf_oneof:"action"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -588,6 +590,15 @@ func (x *ScheduleSpec) GetVolumeBackup() *ScheduledVolumeBackup {
 	return nil
 }
 
+func (x *ScheduleSpec) GetStackBackup() *ScheduledStackBackup {
+	if x != nil {
+		if x, ok := x.Action.(*ScheduleSpec_StackBackup); ok {
+			return x.StackBackup
+		}
+	}
+	return nil
+}
+
 type isScheduleSpec_Action interface {
 	isScheduleSpec_Action()
 }
@@ -608,11 +619,18 @@ type ScheduleSpec_VolumeBackup struct {
 	VolumeBackup *ScheduledVolumeBackup `protobuf:"bytes,10,opt,name=volume_backup,json=volumeBackup,proto3,oneof"`
 }
 
+type ScheduleSpec_StackBackup struct {
+	// Each run writes a backup of a stack.
+	StackBackup *ScheduledStackBackup `protobuf:"bytes,11,opt,name=stack_backup,json=stackBackup,proto3,oneof"`
+}
+
 func (*ScheduleSpec_Job) isScheduleSpec_Action() {}
 
 func (*ScheduleSpec_ClusterBackup) isScheduleSpec_Action() {}
 
 func (*ScheduleSpec_VolumeBackup) isScheduleSpec_Action() {}
+
+func (*ScheduleSpec_StackBackup) isScheduleSpec_Action() {}
 
 // Where scheduled backups go, and how many are kept.
 type ScheduledBackup struct {
@@ -822,6 +840,95 @@ func (x *ScheduledVolumeBackup) GetBackup() *ScheduledBackup {
 	return nil
 }
 
+// Backups of all data of a stack, with its deploy, files and secrets.
+type ScheduledStackBackup struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Stack string                 `protobuf:"bytes,1,opt,name=stack,proto3" json:"stack,omitempty"`
+	// Its field `keep` must be 0.
+	Backup *ScheduledBackup `protobuf:"bytes,2,opt,name=backup,proto3" json:"backup,omitempty"`
+	// How long tasks may be frozen. Default: 5 s.
+	MaxPause *durationpb.Duration `protobuf:"bytes,3,opt,name=max_pause,json=maxPause,proto3" json:"max_pause,omitempty"`
+	// All backups of this period before the newest one are kept. Default: two days.
+	KeepWithin *durationpb.Duration `protobuf:"bytes,4,opt,name=keep_within,json=keepWithin,proto3" json:"keep_within,omitempty"`
+	// The last backup of so many days and months with backups is kept. Defaults: 30 and 12.
+	KeepDaily     *uint32 `protobuf:"varint,5,opt,name=keep_daily,json=keepDaily,proto3,oneof" json:"keep_daily,omitempty"`
+	KeepMonthly   *uint32 `protobuf:"varint,6,opt,name=keep_monthly,json=keepMonthly,proto3,oneof" json:"keep_monthly,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduledStackBackup) Reset() {
+	*x = ScheduledStackBackup{}
+	mi := &file_warren_v1_schedule_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduledStackBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduledStackBackup) ProtoMessage() {}
+
+func (x *ScheduledStackBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_schedule_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduledStackBackup.ProtoReflect.Descriptor instead.
+func (*ScheduledStackBackup) Descriptor() ([]byte, []int) {
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ScheduledStackBackup) GetStack() string {
+	if x != nil {
+		return x.Stack
+	}
+	return ""
+}
+
+func (x *ScheduledStackBackup) GetBackup() *ScheduledBackup {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+func (x *ScheduledStackBackup) GetMaxPause() *durationpb.Duration {
+	if x != nil {
+		return x.MaxPause
+	}
+	return nil
+}
+
+func (x *ScheduledStackBackup) GetKeepWithin() *durationpb.Duration {
+	if x != nil {
+		return x.KeepWithin
+	}
+	return nil
+}
+
+func (x *ScheduledStackBackup) GetKeepDaily() uint32 {
+	if x != nil && x.KeepDaily != nil {
+		return *x.KeepDaily
+	}
+	return 0
+}
+
+func (x *ScheduledStackBackup) GetKeepMonthly() uint32 {
+	if x != nil && x.KeepMonthly != nil {
+		return *x.KeepMonthly
+	}
+	return 0
+}
+
 // One run of a schedule.
 type ScheduleRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -852,14 +959,18 @@ type ScheduleRun struct {
 	// in S3, or if a manager of an earlier version has written it.
 	Manager string `protobuf:"bytes,15,opt,name=manager,proto3" json:"manager,omitempty"`
 	// The name of the volume that the file contains. Managers of earlier versions did not set it.
-	Volume        string `protobuf:"bytes,16,opt,name=volume,proto3" json:"volume,omitempty"`
+	Volume string `protobuf:"bytes,16,opt,name=volume,proto3" json:"volume,omitempty"`
+	// Backups of stacks: the id of the backup. `started_at` is then the moment that it contains.
+	BackupId string `protobuf:"bytes,17,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
+	// The names of the volumes and the paths of nodes in this backup. Only the last complete run has them.
+	Saved         []string `protobuf:"bytes,18,rep,name=saved,proto3" json:"saved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScheduleRun) Reset() {
 	*x = ScheduleRun{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[7]
+	mi := &file_warren_v1_schedule_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -871,7 +982,7 @@ func (x *ScheduleRun) String() string {
 func (*ScheduleRun) ProtoMessage() {}
 
 func (x *ScheduleRun) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[7]
+	mi := &file_warren_v1_schedule_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -884,7 +995,7 @@ func (x *ScheduleRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleRun.ProtoReflect.Descriptor instead.
 func (*ScheduleRun) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ScheduleRun) GetNumber() uint64 {
@@ -999,6 +1110,20 @@ func (x *ScheduleRun) GetVolume() string {
 	return ""
 }
 
+func (x *ScheduleRun) GetBackupId() string {
+	if x != nil {
+		return x.BackupId
+	}
+	return ""
+}
+
+func (x *ScheduleRun) GetSaved() []string {
+	if x != nil {
+		return x.Saved
+	}
+	return nil
+}
+
 type CreateScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Spec  *ScheduleSpec          `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
@@ -1012,7 +1137,7 @@ type CreateScheduleRequest struct {
 
 func (x *CreateScheduleRequest) Reset() {
 	*x = CreateScheduleRequest{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[8]
+	mi := &file_warren_v1_schedule_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1024,7 +1149,7 @@ func (x *CreateScheduleRequest) String() string {
 func (*CreateScheduleRequest) ProtoMessage() {}
 
 func (x *CreateScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[8]
+	mi := &file_warren_v1_schedule_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1037,7 +1162,7 @@ func (x *CreateScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateScheduleRequest.ProtoReflect.Descriptor instead.
 func (*CreateScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CreateScheduleRequest) GetSpec() *ScheduleSpec {
@@ -1072,7 +1197,7 @@ type CreateScheduleResponse struct {
 
 func (x *CreateScheduleResponse) Reset() {
 	*x = CreateScheduleResponse{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[9]
+	mi := &file_warren_v1_schedule_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1084,7 +1209,7 @@ func (x *CreateScheduleResponse) String() string {
 func (*CreateScheduleResponse) ProtoMessage() {}
 
 func (x *CreateScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[9]
+	mi := &file_warren_v1_schedule_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1097,7 +1222,7 @@ func (x *CreateScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateScheduleResponse.ProtoReflect.Descriptor instead.
 func (*CreateScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CreateScheduleResponse) GetSchedule() *Schedule {
@@ -1126,7 +1251,7 @@ type ListSchedulesRequest struct {
 
 func (x *ListSchedulesRequest) Reset() {
 	*x = ListSchedulesRequest{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[10]
+	mi := &file_warren_v1_schedule_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1138,7 +1263,7 @@ func (x *ListSchedulesRequest) String() string {
 func (*ListSchedulesRequest) ProtoMessage() {}
 
 func (x *ListSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[10]
+	mi := &file_warren_v1_schedule_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1151,7 +1276,7 @@ func (x *ListSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListSchedulesRequest) GetPageSize() uint32 {
@@ -1179,7 +1304,7 @@ type ListSchedulesResponse struct {
 
 func (x *ListSchedulesResponse) Reset() {
 	*x = ListSchedulesResponse{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[11]
+	mi := &file_warren_v1_schedule_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1191,7 +1316,7 @@ func (x *ListSchedulesResponse) String() string {
 func (*ListSchedulesResponse) ProtoMessage() {}
 
 func (x *ListSchedulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[11]
+	mi := &file_warren_v1_schedule_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1204,7 +1329,7 @@ func (x *ListSchedulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSchedulesResponse.ProtoReflect.Descriptor instead.
 func (*ListSchedulesResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListSchedulesResponse) GetSchedules() []*Schedule {
@@ -1230,7 +1355,7 @@ type GetScheduleRequest struct {
 
 func (x *GetScheduleRequest) Reset() {
 	*x = GetScheduleRequest{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[12]
+	mi := &file_warren_v1_schedule_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1242,7 +1367,7 @@ func (x *GetScheduleRequest) String() string {
 func (*GetScheduleRequest) ProtoMessage() {}
 
 func (x *GetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[12]
+	mi := &file_warren_v1_schedule_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1255,7 +1380,7 @@ func (x *GetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*GetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GetScheduleRequest) GetName() string {
@@ -1274,7 +1399,7 @@ type GetScheduleResponse struct {
 
 func (x *GetScheduleResponse) Reset() {
 	*x = GetScheduleResponse{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[13]
+	mi := &file_warren_v1_schedule_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1286,7 +1411,7 @@ func (x *GetScheduleResponse) String() string {
 func (*GetScheduleResponse) ProtoMessage() {}
 
 func (x *GetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[13]
+	mi := &file_warren_v1_schedule_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1299,7 +1424,7 @@ func (x *GetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*GetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetScheduleResponse) GetSchedule() *Schedule {
@@ -1324,7 +1449,7 @@ type UpdateScheduleRequest struct {
 
 func (x *UpdateScheduleRequest) Reset() {
 	*x = UpdateScheduleRequest{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[14]
+	mi := &file_warren_v1_schedule_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1336,7 +1461,7 @@ func (x *UpdateScheduleRequest) String() string {
 func (*UpdateScheduleRequest) ProtoMessage() {}
 
 func (x *UpdateScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[14]
+	mi := &file_warren_v1_schedule_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1349,7 +1474,7 @@ func (x *UpdateScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateScheduleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UpdateScheduleRequest) GetSpec() *ScheduleSpec {
@@ -1384,7 +1509,7 @@ type UpdateScheduleResponse struct {
 
 func (x *UpdateScheduleResponse) Reset() {
 	*x = UpdateScheduleResponse{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[15]
+	mi := &file_warren_v1_schedule_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1521,7 @@ func (x *UpdateScheduleResponse) String() string {
 func (*UpdateScheduleResponse) ProtoMessage() {}
 
 func (x *UpdateScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[15]
+	mi := &file_warren_v1_schedule_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1534,7 @@ func (x *UpdateScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateScheduleResponse.ProtoReflect.Descriptor instead.
 func (*UpdateScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UpdateScheduleResponse) GetSchedule() *Schedule {
@@ -1435,7 +1560,7 @@ type RunScheduleRequest struct {
 
 func (x *RunScheduleRequest) Reset() {
 	*x = RunScheduleRequest{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[16]
+	mi := &file_warren_v1_schedule_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1447,7 +1572,7 @@ func (x *RunScheduleRequest) String() string {
 func (*RunScheduleRequest) ProtoMessage() {}
 
 func (x *RunScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[16]
+	mi := &file_warren_v1_schedule_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1460,7 +1585,7 @@ func (x *RunScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunScheduleRequest.ProtoReflect.Descriptor instead.
 func (*RunScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RunScheduleRequest) GetName() string {
@@ -1481,7 +1606,7 @@ type RunScheduleResponse struct {
 
 func (x *RunScheduleResponse) Reset() {
 	*x = RunScheduleResponse{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[17]
+	mi := &file_warren_v1_schedule_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1618,7 @@ func (x *RunScheduleResponse) String() string {
 func (*RunScheduleResponse) ProtoMessage() {}
 
 func (x *RunScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[17]
+	mi := &file_warren_v1_schedule_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1631,7 @@ func (x *RunScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunScheduleResponse.ProtoReflect.Descriptor instead.
 func (*RunScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RunScheduleResponse) GetSchedule() *Schedule {
@@ -1532,7 +1657,7 @@ type DeleteScheduleRequest struct {
 
 func (x *DeleteScheduleRequest) Reset() {
 	*x = DeleteScheduleRequest{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[18]
+	mi := &file_warren_v1_schedule_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1544,7 +1669,7 @@ func (x *DeleteScheduleRequest) String() string {
 func (*DeleteScheduleRequest) ProtoMessage() {}
 
 func (x *DeleteScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[18]
+	mi := &file_warren_v1_schedule_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1557,7 +1682,7 @@ func (x *DeleteScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*DeleteScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DeleteScheduleRequest) GetName() string {
@@ -1576,7 +1701,7 @@ type DeleteScheduleResponse struct {
 
 func (x *DeleteScheduleResponse) Reset() {
 	*x = DeleteScheduleResponse{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[19]
+	mi := &file_warren_v1_schedule_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +1713,7 @@ func (x *DeleteScheduleResponse) String() string {
 func (*DeleteScheduleResponse) ProtoMessage() {}
 
 func (x *DeleteScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[19]
+	mi := &file_warren_v1_schedule_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,7 +1726,7 @@ func (x *DeleteScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteScheduleResponse.ProtoReflect.Descriptor instead.
 func (*DeleteScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{19}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeleteScheduleResponse) GetSchedule() *Schedule {
@@ -1615,7 +1740,7 @@ var File_warren_v1_schedule_proto protoreflect.FileDescriptor
 
 const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\n" +
-	"\x18warren/v1/schedule.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/service.proto\x1a\x15warren/v1/since.proto\"\x92\x03\n" +
+	"\x18warren/v1/schedule.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/service.proto\x1a\x15warren/v1/since.proto\"\x92\x03\n" +
 	"\bSchedule\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12+\n" +
 	"\x04spec\x18\x02 \x01(\v2\x17.warren.v1.ScheduleSpecR\x04spec\x123\n" +
@@ -1637,7 +1762,7 @@ const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\vnew_data_id\x18\x04 \x01(\tR\tnewDataId\"F\n" +
 	"\bRunOrder\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x0e\n" +
-	"\x02by\x18\x02 \x01(\tR\x02by\"\xe4\x04\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\"\xc7\x05\n" +
 	"\fScheduleSpec\x12\x1d\n" +
 	"\x04name\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x182R\x04name\x12V\n" +
 	"\x06labels\x18\x02 \x03(\v2#.warren.v1.ScheduleSpec.LabelsEntryB\x19\xbaH\x16\x9a\x01\x13\x10\x80\x02\"\ar\x05\x10\x01\x18\x80\x02*\x05r\x03\x18\x80 R\x06labels\x12\x1e\n" +
@@ -1650,7 +1775,8 @@ const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\x03job\x18\b \x01(\v2\x16.warren.v1.ServiceSpecH\x00R\x03job\x12C\n" +
 	"\x0ecluster_backup\x18\t \x01(\v2\x1a.warren.v1.ScheduledBackupH\x00R\rclusterBackup\x12G\n" +
 	"\rvolume_backup\x18\n" +
-	" \x01(\v2 .warren.v1.ScheduledVolumeBackupH\x00R\fvolumeBackup\x1a9\n" +
+	" \x01(\v2 .warren.v1.ScheduledVolumeBackupH\x00R\fvolumeBackup\x12a\n" +
+	"\fstack_backup\x18\v \x01(\v2\x1f.warren.v1.ScheduledStackBackupB\x1bҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksH\x00R\vstackBackup\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -1671,7 +1797,18 @@ const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\xbaH\ar\x05\x10\x01\x18\xff\x01R\x06volume\x12\x1c\n" +
 	"\x04node\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x04node\x12\x12\n" +
 	"\x04stop\x18\x03 \x01(\bR\x04stop\x12:\n" +
-	"\x06backup\x18\x04 \x01(\v2\x1a.warren.v1.ScheduledBackupB\x06\xbaH\x03\xc8\x01\x01R\x06backup\"\xac\x04\n" +
+	"\x06backup\x18\x04 \x01(\v2\x1a.warren.v1.ScheduledBackupB\x06\xbaH\x03\xc8\x01\x01R\x06backup\"\xa4\x03\n" +
+	"\x14ScheduledStackBackup\x12:\n" +
+	"\x05stack\x18\x01 \x01(\tB$\xbaH\x1br\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x02\b\x05R\x05stack\x12@\n" +
+	"\x06backup\x18\x02 \x01(\v2\x1a.warren.v1.ScheduledBackupB\f\xbaH\x03\xc8\x01\x01ҥ\x19\x02\b\x05R\x06backup\x12>\n" +
+	"\tmax_pause\x18\x03 \x01(\v2\x19.google.protobuf.DurationB\x06ҥ\x19\x02\b\x05R\bmaxPause\x12B\n" +
+	"\vkeep_within\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x06ҥ\x19\x02\b\x05R\n" +
+	"keepWithin\x122\n" +
+	"\n" +
+	"keep_daily\x18\x05 \x01(\rB\x0e\xbaH\x05*\x03\x18\x90Nҥ\x19\x02\b\x05H\x00R\tkeepDaily\x88\x01\x01\x126\n" +
+	"\fkeep_monthly\x18\x06 \x01(\rB\x0e\xbaH\x05*\x03\x18\xb0\tҥ\x19\x02\b\x05H\x01R\vkeepMonthly\x88\x01\x01B\r\n" +
+	"\v_keep_dailyB\x0f\n" +
+	"\r_keep_monthly\"\xf3\x04\n" +
 	"\vScheduleRun\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x121\n" +
 	"\x06due_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05dueAt\x129\n" +
@@ -1692,7 +1829,9 @@ const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\x04node\x18\r \x01(\tR\x04node\x12\x17\n" +
 	"\adata_id\x18\x0e \x01(\tR\x06dataId\x12\"\n" +
 	"\amanager\x18\x0f \x01(\tB\bҥ\x19\x04\b\x04\x10\x03R\amanager\x12 \n" +
-	"\x06volume\x18\x10 \x01(\tB\bҥ\x19\x04\b\x04\x10\x03R\x06volume\"\x9d\x01\n" +
+	"\x06volume\x18\x10 \x01(\tB\bҥ\x19\x04\b\x04\x10\x03R\x06volume\x12%\n" +
+	"\tbackup_id\x18\x11 \x01(\tB\bҥ\x19\x04\b\x05\x10\x03R\bbackupId\x12\x1e\n" +
+	"\x05saved\x18\x12 \x03(\tB\bҥ\x19\x04\b\x05\x10\x03R\x05saved\"\x9d\x01\n" +
 	"\x15CreateScheduleRequest\x123\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.warren.v1.ScheduleSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x126\n" +
@@ -1775,7 +1914,7 @@ func file_warren_v1_schedule_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_schedule_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_warren_v1_schedule_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_warren_v1_schedule_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_warren_v1_schedule_proto_goTypes = []any{
 	(OverlapPolicy)(0),             // 0: warren.v1.OverlapPolicy
 	(MissedRunPolicy)(0),           // 1: warren.v1.MissedRunPolicy
@@ -1787,70 +1926,76 @@ var file_warren_v1_schedule_proto_goTypes = []any{
 	(*ScheduledBackup)(nil),        // 7: warren.v1.ScheduledBackup
 	(*S3Settings)(nil),             // 8: warren.v1.S3Settings
 	(*ScheduledVolumeBackup)(nil),  // 9: warren.v1.ScheduledVolumeBackup
-	(*ScheduleRun)(nil),            // 10: warren.v1.ScheduleRun
-	(*CreateScheduleRequest)(nil),  // 11: warren.v1.CreateScheduleRequest
-	(*CreateScheduleResponse)(nil), // 12: warren.v1.CreateScheduleResponse
-	(*ListSchedulesRequest)(nil),   // 13: warren.v1.ListSchedulesRequest
-	(*ListSchedulesResponse)(nil),  // 14: warren.v1.ListSchedulesResponse
-	(*GetScheduleRequest)(nil),     // 15: warren.v1.GetScheduleRequest
-	(*GetScheduleResponse)(nil),    // 16: warren.v1.GetScheduleResponse
-	(*UpdateScheduleRequest)(nil),  // 17: warren.v1.UpdateScheduleRequest
-	(*UpdateScheduleResponse)(nil), // 18: warren.v1.UpdateScheduleResponse
-	(*RunScheduleRequest)(nil),     // 19: warren.v1.RunScheduleRequest
-	(*RunScheduleResponse)(nil),    // 20: warren.v1.RunScheduleResponse
-	(*DeleteScheduleRequest)(nil),  // 21: warren.v1.DeleteScheduleRequest
-	(*DeleteScheduleResponse)(nil), // 22: warren.v1.DeleteScheduleResponse
-	nil,                            // 23: warren.v1.ScheduleSpec.LabelsEntry
-	(*Meta)(nil),                   // 24: warren.v1.Meta
-	(*timestamppb.Timestamp)(nil),  // 25: google.protobuf.Timestamp
-	(*ServiceSpec)(nil),            // 26: warren.v1.ServiceSpec
+	(*ScheduledStackBackup)(nil),   // 10: warren.v1.ScheduledStackBackup
+	(*ScheduleRun)(nil),            // 11: warren.v1.ScheduleRun
+	(*CreateScheduleRequest)(nil),  // 12: warren.v1.CreateScheduleRequest
+	(*CreateScheduleResponse)(nil), // 13: warren.v1.CreateScheduleResponse
+	(*ListSchedulesRequest)(nil),   // 14: warren.v1.ListSchedulesRequest
+	(*ListSchedulesResponse)(nil),  // 15: warren.v1.ListSchedulesResponse
+	(*GetScheduleRequest)(nil),     // 16: warren.v1.GetScheduleRequest
+	(*GetScheduleResponse)(nil),    // 17: warren.v1.GetScheduleResponse
+	(*UpdateScheduleRequest)(nil),  // 18: warren.v1.UpdateScheduleRequest
+	(*UpdateScheduleResponse)(nil), // 19: warren.v1.UpdateScheduleResponse
+	(*RunScheduleRequest)(nil),     // 20: warren.v1.RunScheduleRequest
+	(*RunScheduleResponse)(nil),    // 21: warren.v1.RunScheduleResponse
+	(*DeleteScheduleRequest)(nil),  // 22: warren.v1.DeleteScheduleRequest
+	(*DeleteScheduleResponse)(nil), // 23: warren.v1.DeleteScheduleResponse
+	nil,                            // 24: warren.v1.ScheduleSpec.LabelsEntry
+	(*Meta)(nil),                   // 25: warren.v1.Meta
+	(*timestamppb.Timestamp)(nil),  // 26: google.protobuf.Timestamp
+	(*ServiceSpec)(nil),            // 27: warren.v1.ServiceSpec
+	(*durationpb.Duration)(nil),    // 28: google.protobuf.Duration
 }
 var file_warren_v1_schedule_proto_depIdxs = []int32{
-	24, // 0: warren.v1.Schedule.meta:type_name -> warren.v1.Meta
+	25, // 0: warren.v1.Schedule.meta:type_name -> warren.v1.Meta
 	6,  // 1: warren.v1.Schedule.spec:type_name -> warren.v1.ScheduleSpec
-	25, // 2: warren.v1.Schedule.next_at:type_name -> google.protobuf.Timestamp
-	10, // 3: warren.v1.Schedule.runs:type_name -> warren.v1.ScheduleRun
+	26, // 2: warren.v1.Schedule.next_at:type_name -> google.protobuf.Timestamp
+	11, // 3: warren.v1.Schedule.runs:type_name -> warren.v1.ScheduleRun
 	5,  // 4: warren.v1.Schedule.orders:type_name -> warren.v1.RunOrder
 	4,  // 5: warren.v1.Schedule.lost_copy:type_name -> warren.v1.LostCopy
-	25, // 6: warren.v1.LostCopy.at:type_name -> google.protobuf.Timestamp
-	25, // 7: warren.v1.RunOrder.at:type_name -> google.protobuf.Timestamp
-	23, // 8: warren.v1.ScheduleSpec.labels:type_name -> warren.v1.ScheduleSpec.LabelsEntry
+	26, // 6: warren.v1.LostCopy.at:type_name -> google.protobuf.Timestamp
+	26, // 7: warren.v1.RunOrder.at:type_name -> google.protobuf.Timestamp
+	24, // 8: warren.v1.ScheduleSpec.labels:type_name -> warren.v1.ScheduleSpec.LabelsEntry
 	0,  // 9: warren.v1.ScheduleSpec.overlap:type_name -> warren.v1.OverlapPolicy
 	1,  // 10: warren.v1.ScheduleSpec.missed:type_name -> warren.v1.MissedRunPolicy
-	26, // 11: warren.v1.ScheduleSpec.job:type_name -> warren.v1.ServiceSpec
+	27, // 11: warren.v1.ScheduleSpec.job:type_name -> warren.v1.ServiceSpec
 	7,  // 12: warren.v1.ScheduleSpec.cluster_backup:type_name -> warren.v1.ScheduledBackup
 	9,  // 13: warren.v1.ScheduleSpec.volume_backup:type_name -> warren.v1.ScheduledVolumeBackup
-	8,  // 14: warren.v1.ScheduledBackup.s3:type_name -> warren.v1.S3Settings
-	7,  // 15: warren.v1.ScheduledVolumeBackup.backup:type_name -> warren.v1.ScheduledBackup
-	25, // 16: warren.v1.ScheduleRun.due_at:type_name -> google.protobuf.Timestamp
-	25, // 17: warren.v1.ScheduleRun.started_at:type_name -> google.protobuf.Timestamp
-	25, // 18: warren.v1.ScheduleRun.ended_at:type_name -> google.protobuf.Timestamp
-	2,  // 19: warren.v1.ScheduleRun.state:type_name -> warren.v1.ScheduleRunState
-	6,  // 20: warren.v1.CreateScheduleRequest.spec:type_name -> warren.v1.ScheduleSpec
-	3,  // 21: warren.v1.CreateScheduleResponse.schedule:type_name -> warren.v1.Schedule
-	3,  // 22: warren.v1.ListSchedulesResponse.schedules:type_name -> warren.v1.Schedule
-	3,  // 23: warren.v1.GetScheduleResponse.schedule:type_name -> warren.v1.Schedule
-	6,  // 24: warren.v1.UpdateScheduleRequest.spec:type_name -> warren.v1.ScheduleSpec
-	3,  // 25: warren.v1.UpdateScheduleResponse.schedule:type_name -> warren.v1.Schedule
-	3,  // 26: warren.v1.RunScheduleResponse.schedule:type_name -> warren.v1.Schedule
-	3,  // 27: warren.v1.DeleteScheduleResponse.schedule:type_name -> warren.v1.Schedule
-	11, // 28: warren.v1.ScheduleService.CreateSchedule:input_type -> warren.v1.CreateScheduleRequest
-	13, // 29: warren.v1.ScheduleService.ListSchedules:input_type -> warren.v1.ListSchedulesRequest
-	15, // 30: warren.v1.ScheduleService.GetSchedule:input_type -> warren.v1.GetScheduleRequest
-	17, // 31: warren.v1.ScheduleService.UpdateSchedule:input_type -> warren.v1.UpdateScheduleRequest
-	19, // 32: warren.v1.ScheduleService.RunSchedule:input_type -> warren.v1.RunScheduleRequest
-	21, // 33: warren.v1.ScheduleService.DeleteSchedule:input_type -> warren.v1.DeleteScheduleRequest
-	12, // 34: warren.v1.ScheduleService.CreateSchedule:output_type -> warren.v1.CreateScheduleResponse
-	14, // 35: warren.v1.ScheduleService.ListSchedules:output_type -> warren.v1.ListSchedulesResponse
-	16, // 36: warren.v1.ScheduleService.GetSchedule:output_type -> warren.v1.GetScheduleResponse
-	18, // 37: warren.v1.ScheduleService.UpdateSchedule:output_type -> warren.v1.UpdateScheduleResponse
-	20, // 38: warren.v1.ScheduleService.RunSchedule:output_type -> warren.v1.RunScheduleResponse
-	22, // 39: warren.v1.ScheduleService.DeleteSchedule:output_type -> warren.v1.DeleteScheduleResponse
-	34, // [34:40] is the sub-list for method output_type
-	28, // [28:34] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	10, // 14: warren.v1.ScheduleSpec.stack_backup:type_name -> warren.v1.ScheduledStackBackup
+	8,  // 15: warren.v1.ScheduledBackup.s3:type_name -> warren.v1.S3Settings
+	7,  // 16: warren.v1.ScheduledVolumeBackup.backup:type_name -> warren.v1.ScheduledBackup
+	7,  // 17: warren.v1.ScheduledStackBackup.backup:type_name -> warren.v1.ScheduledBackup
+	28, // 18: warren.v1.ScheduledStackBackup.max_pause:type_name -> google.protobuf.Duration
+	28, // 19: warren.v1.ScheduledStackBackup.keep_within:type_name -> google.protobuf.Duration
+	26, // 20: warren.v1.ScheduleRun.due_at:type_name -> google.protobuf.Timestamp
+	26, // 21: warren.v1.ScheduleRun.started_at:type_name -> google.protobuf.Timestamp
+	26, // 22: warren.v1.ScheduleRun.ended_at:type_name -> google.protobuf.Timestamp
+	2,  // 23: warren.v1.ScheduleRun.state:type_name -> warren.v1.ScheduleRunState
+	6,  // 24: warren.v1.CreateScheduleRequest.spec:type_name -> warren.v1.ScheduleSpec
+	3,  // 25: warren.v1.CreateScheduleResponse.schedule:type_name -> warren.v1.Schedule
+	3,  // 26: warren.v1.ListSchedulesResponse.schedules:type_name -> warren.v1.Schedule
+	3,  // 27: warren.v1.GetScheduleResponse.schedule:type_name -> warren.v1.Schedule
+	6,  // 28: warren.v1.UpdateScheduleRequest.spec:type_name -> warren.v1.ScheduleSpec
+	3,  // 29: warren.v1.UpdateScheduleResponse.schedule:type_name -> warren.v1.Schedule
+	3,  // 30: warren.v1.RunScheduleResponse.schedule:type_name -> warren.v1.Schedule
+	3,  // 31: warren.v1.DeleteScheduleResponse.schedule:type_name -> warren.v1.Schedule
+	12, // 32: warren.v1.ScheduleService.CreateSchedule:input_type -> warren.v1.CreateScheduleRequest
+	14, // 33: warren.v1.ScheduleService.ListSchedules:input_type -> warren.v1.ListSchedulesRequest
+	16, // 34: warren.v1.ScheduleService.GetSchedule:input_type -> warren.v1.GetScheduleRequest
+	18, // 35: warren.v1.ScheduleService.UpdateSchedule:input_type -> warren.v1.UpdateScheduleRequest
+	20, // 36: warren.v1.ScheduleService.RunSchedule:input_type -> warren.v1.RunScheduleRequest
+	22, // 37: warren.v1.ScheduleService.DeleteSchedule:input_type -> warren.v1.DeleteScheduleRequest
+	13, // 38: warren.v1.ScheduleService.CreateSchedule:output_type -> warren.v1.CreateScheduleResponse
+	15, // 39: warren.v1.ScheduleService.ListSchedules:output_type -> warren.v1.ListSchedulesResponse
+	17, // 40: warren.v1.ScheduleService.GetSchedule:output_type -> warren.v1.GetScheduleResponse
+	19, // 41: warren.v1.ScheduleService.UpdateSchedule:output_type -> warren.v1.UpdateScheduleResponse
+	21, // 42: warren.v1.ScheduleService.RunSchedule:output_type -> warren.v1.RunScheduleResponse
+	23, // 43: warren.v1.ScheduleService.DeleteSchedule:output_type -> warren.v1.DeleteScheduleResponse
+	38, // [38:44] is the sub-list for method output_type
+	32, // [32:38] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_schedule_proto_init() }
@@ -1866,14 +2011,16 @@ func file_warren_v1_schedule_proto_init() {
 		(*ScheduleSpec_Job)(nil),
 		(*ScheduleSpec_ClusterBackup)(nil),
 		(*ScheduleSpec_VolumeBackup)(nil),
+		(*ScheduleSpec_StackBackup)(nil),
 	}
+	file_warren_v1_schedule_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_schedule_proto_rawDesc), len(file_warren_v1_schedule_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

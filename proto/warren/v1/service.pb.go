@@ -1890,7 +1890,9 @@ type ServiceSpec struct {
 	// Which newer images the managers install by themselves. A change replaces no task.
 	AutoUpdate *AutoUpdate `protobuf:"bytes,18,opt,name=auto_update,json=autoUpdate,proto3" json:"auto_update,omitempty"`
 	// The settings of forward auth that the routes of other stacks can use. A change replaces no task.
-	SharedAuths   []*SharedAuth `protobuf:"bytes,19,rep,name=shared_auths,json=sharedAuths,proto3" json:"shared_auths,omitempty"`
+	SharedAuths []*SharedAuth `protobuf:"bytes,19,rep,name=shared_auths,json=sharedAuths,proto3" json:"shared_auths,omitempty"`
+	// How backups of the stack treat the service's data. A change replaces no task.
+	Backup        *ServiceBackup `protobuf:"bytes,20,opt,name=backup,proto3" json:"backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2073,6 +2075,13 @@ func (x *ServiceSpec) GetSharedAuths() []*SharedAuth {
 	return nil
 }
 
+func (x *ServiceSpec) GetBackup() *ServiceBackup {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
 type isServiceSpec_Mode interface {
 	isServiceSpec_Mode()
 }
@@ -2101,6 +2110,88 @@ func (*ServiceSpec_ReplicatedJob) isServiceSpec_Mode() {}
 
 func (*ServiceSpec_GlobalJob) isServiceSpec_Mode() {}
 
+// The exceptions to the rule that a backup of a stack copies files while their writers are frozen. Mounts
+// are named by their targets in the container.
+type ServiceBackup struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Runs in a task. Its output is stored instead of `command_mounts`.
+	Command []string `protobuf:"bytes,1,rep,name=command,proto3" json:"command,omitempty"`
+	// Runs in a task with new, empty volumes, and reads the output of `command`.
+	RestoreCommand []string `protobuf:"bytes,2,rep,name=restore_command,json=restoreCommand,proto3" json:"restore_command,omitempty"`
+	CommandMounts  []string `protobuf:"bytes,3,rep,name=command_mounts,json=commandMounts,proto3" json:"command_mounts,omitempty"`
+	// Plain files, which are read while the tasks run.
+	FileMounts []string `protobuf:"bytes,4,rep,name=file_mounts,json=fileMounts,proto3" json:"file_mounts,omitempty"`
+	// Data that is not saved.
+	SkippedMounts []string `protobuf:"bytes,5,rep,name=skipped_mounts,json=skippedMounts,proto3" json:"skipped_mounts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServiceBackup) Reset() {
+	*x = ServiceBackup{}
+	mi := &file_warren_v1_service_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServiceBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServiceBackup) ProtoMessage() {}
+
+func (x *ServiceBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_service_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServiceBackup.ProtoReflect.Descriptor instead.
+func (*ServiceBackup) Descriptor() ([]byte, []int) {
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ServiceBackup) GetCommand() []string {
+	if x != nil {
+		return x.Command
+	}
+	return nil
+}
+
+func (x *ServiceBackup) GetRestoreCommand() []string {
+	if x != nil {
+		return x.RestoreCommand
+	}
+	return nil
+}
+
+func (x *ServiceBackup) GetCommandMounts() []string {
+	if x != nil {
+		return x.CommandMounts
+	}
+	return nil
+}
+
+func (x *ServiceBackup) GetFileMounts() []string {
+	if x != nil {
+		return x.FileMounts
+	}
+	return nil
+}
+
+func (x *ServiceBackup) GetSkippedMounts() []string {
+	if x != nil {
+		return x.SkippedMounts
+	}
+	return nil
+}
+
 // Which newer images the managers install by themselves, and when. Each of them is an ordinary rollout.
 type AutoUpdate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2120,7 +2211,7 @@ type AutoUpdate struct {
 
 func (x *AutoUpdate) Reset() {
 	*x = AutoUpdate{}
-	mi := &file_warren_v1_service_proto_msgTypes[13]
+	mi := &file_warren_v1_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2132,7 +2223,7 @@ func (x *AutoUpdate) String() string {
 func (*AutoUpdate) ProtoMessage() {}
 
 func (x *AutoUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[13]
+	mi := &file_warren_v1_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2145,7 +2236,7 @@ func (x *AutoUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AutoUpdate.ProtoReflect.Descriptor instead.
 func (*AutoUpdate) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AutoUpdate) GetLevel() AutoUpdateLevel {
@@ -2188,7 +2279,7 @@ type NodeLossPolicy struct {
 
 func (x *NodeLossPolicy) Reset() {
 	*x = NodeLossPolicy{}
-	mi := &file_warren_v1_service_proto_msgTypes[14]
+	mi := &file_warren_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2200,7 +2291,7 @@ func (x *NodeLossPolicy) String() string {
 func (*NodeLossPolicy) ProtoMessage() {}
 
 func (x *NodeLossPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[14]
+	mi := &file_warren_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2213,7 +2304,7 @@ func (x *NodeLossPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLossPolicy.ProtoReflect.Descriptor instead.
 func (*NodeLossPolicy) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NodeLossPolicy) GetAction() NodeLossAction {
@@ -2247,7 +2338,7 @@ type NetworkAttachment struct {
 
 func (x *NetworkAttachment) Reset() {
 	*x = NetworkAttachment{}
-	mi := &file_warren_v1_service_proto_msgTypes[15]
+	mi := &file_warren_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2259,7 +2350,7 @@ func (x *NetworkAttachment) String() string {
 func (*NetworkAttachment) ProtoMessage() {}
 
 func (x *NetworkAttachment) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[15]
+	mi := &file_warren_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2272,7 +2363,7 @@ func (x *NetworkAttachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkAttachment.ProtoReflect.Descriptor instead.
 func (*NetworkAttachment) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *NetworkAttachment) GetNetwork() string {
@@ -2308,7 +2399,7 @@ type EndpointSpec struct {
 
 func (x *EndpointSpec) Reset() {
 	*x = EndpointSpec{}
-	mi := &file_warren_v1_service_proto_msgTypes[16]
+	mi := &file_warren_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2320,7 +2411,7 @@ func (x *EndpointSpec) String() string {
 func (*EndpointSpec) ProtoMessage() {}
 
 func (x *EndpointSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[16]
+	mi := &file_warren_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2333,7 +2424,7 @@ func (x *EndpointSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointSpec.ProtoReflect.Descriptor instead.
 func (*EndpointSpec) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EndpointSpec) GetMode() EndpointMode {
@@ -2360,7 +2451,7 @@ type ReplicatedMode struct {
 
 func (x *ReplicatedMode) Reset() {
 	*x = ReplicatedMode{}
-	mi := &file_warren_v1_service_proto_msgTypes[17]
+	mi := &file_warren_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2372,7 +2463,7 @@ func (x *ReplicatedMode) String() string {
 func (*ReplicatedMode) ProtoMessage() {}
 
 func (x *ReplicatedMode) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[17]
+	mi := &file_warren_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2385,7 +2476,7 @@ func (x *ReplicatedMode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicatedMode.ProtoReflect.Descriptor instead.
 func (*ReplicatedMode) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReplicatedMode) GetReplicas() uint32 {
@@ -2404,7 +2495,7 @@ type GlobalMode struct {
 
 func (x *GlobalMode) Reset() {
 	*x = GlobalMode{}
-	mi := &file_warren_v1_service_proto_msgTypes[18]
+	mi := &file_warren_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2416,7 +2507,7 @@ func (x *GlobalMode) String() string {
 func (*GlobalMode) ProtoMessage() {}
 
 func (x *GlobalMode) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[18]
+	mi := &file_warren_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2429,7 +2520,7 @@ func (x *GlobalMode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalMode.ProtoReflect.Descriptor instead.
 func (*GlobalMode) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 // Which nodes may run the tasks of a service, and which are preferred.
@@ -2458,7 +2549,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_warren_v1_service_proto_msgTypes[19]
+	mi := &file_warren_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2470,7 +2561,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[19]
+	mi := &file_warren_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2483,7 +2574,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Placement) GetConstraints() []string {
@@ -2561,7 +2652,7 @@ type UpdatePolicy struct {
 
 func (x *UpdatePolicy) Reset() {
 	*x = UpdatePolicy{}
-	mi := &file_warren_v1_service_proto_msgTypes[20]
+	mi := &file_warren_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2573,7 +2664,7 @@ func (x *UpdatePolicy) String() string {
 func (*UpdatePolicy) ProtoMessage() {}
 
 func (x *UpdatePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[20]
+	mi := &file_warren_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2586,7 +2677,7 @@ func (x *UpdatePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePolicy.ProtoReflect.Descriptor instead.
 func (*UpdatePolicy) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *UpdatePolicy) GetParallelism() uint32 {
@@ -2694,7 +2785,7 @@ type CanaryStep struct {
 
 func (x *CanaryStep) Reset() {
 	*x = CanaryStep{}
-	mi := &file_warren_v1_service_proto_msgTypes[21]
+	mi := &file_warren_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2706,7 +2797,7 @@ func (x *CanaryStep) String() string {
 func (*CanaryStep) ProtoMessage() {}
 
 func (x *CanaryStep) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[21]
+	mi := &file_warren_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2719,7 +2810,7 @@ func (x *CanaryStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CanaryStep.ProtoReflect.Descriptor instead.
 func (*CanaryStep) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CanaryStep) GetWeight() uint32 {
@@ -2770,7 +2861,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_warren_v1_service_proto_msgTypes[22]
+	mi := &file_warren_v1_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2782,7 +2873,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[22]
+	mi := &file_warren_v1_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2795,7 +2886,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{22}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Revision) GetMeta() *Meta {
@@ -2898,7 +2989,7 @@ type RolloutOutcome struct {
 
 func (x *RolloutOutcome) Reset() {
 	*x = RolloutOutcome{}
-	mi := &file_warren_v1_service_proto_msgTypes[23]
+	mi := &file_warren_v1_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2910,7 +3001,7 @@ func (x *RolloutOutcome) String() string {
 func (*RolloutOutcome) ProtoMessage() {}
 
 func (x *RolloutOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[23]
+	mi := &file_warren_v1_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2923,7 +3014,7 @@ func (x *RolloutOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutOutcome.ProtoReflect.Descriptor instead.
 func (*RolloutOutcome) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{23}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RolloutOutcome) GetState() RolloutState {
@@ -2998,7 +3089,7 @@ type ServiceProgress struct {
 
 func (x *ServiceProgress) Reset() {
 	*x = ServiceProgress{}
-	mi := &file_warren_v1_service_proto_msgTypes[24]
+	mi := &file_warren_v1_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3010,7 +3101,7 @@ func (x *ServiceProgress) String() string {
 func (*ServiceProgress) ProtoMessage() {}
 
 func (x *ServiceProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[24]
+	mi := &file_warren_v1_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3023,7 +3114,7 @@ func (x *ServiceProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceProgress.ProtoReflect.Descriptor instead.
 func (*ServiceProgress) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{24}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ServiceProgress) GetDesired() uint32 {
@@ -3151,7 +3242,7 @@ type SlotProgress struct {
 
 func (x *SlotProgress) Reset() {
 	*x = SlotProgress{}
-	mi := &file_warren_v1_service_proto_msgTypes[25]
+	mi := &file_warren_v1_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3163,7 +3254,7 @@ func (x *SlotProgress) String() string {
 func (*SlotProgress) ProtoMessage() {}
 
 func (x *SlotProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[25]
+	mi := &file_warren_v1_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3176,7 +3267,7 @@ func (x *SlotProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotProgress.ProtoReflect.Descriptor instead.
 func (*SlotProgress) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{25}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SlotProgress) GetSlot() uint32 {
@@ -3257,7 +3348,7 @@ type ServiceEntry struct {
 
 func (x *ServiceEntry) Reset() {
 	*x = ServiceEntry{}
-	mi := &file_warren_v1_service_proto_msgTypes[26]
+	mi := &file_warren_v1_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3269,7 +3360,7 @@ func (x *ServiceEntry) String() string {
 func (*ServiceEntry) ProtoMessage() {}
 
 func (x *ServiceEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[26]
+	mi := &file_warren_v1_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3282,7 +3373,7 @@ func (x *ServiceEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceEntry.ProtoReflect.Descriptor instead.
 func (*ServiceEntry) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{26}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ServiceEntry) GetService() *Service {
@@ -3326,7 +3417,7 @@ type CreateServiceRequest struct {
 
 func (x *CreateServiceRequest) Reset() {
 	*x = CreateServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[27]
+	mi := &file_warren_v1_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3338,7 +3429,7 @@ func (x *CreateServiceRequest) String() string {
 func (*CreateServiceRequest) ProtoMessage() {}
 
 func (x *CreateServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[27]
+	mi := &file_warren_v1_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3351,7 +3442,7 @@ func (x *CreateServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateServiceRequest.ProtoReflect.Descriptor instead.
 func (*CreateServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{27}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CreateServiceRequest) GetSpec() *ServiceSpec {
@@ -3380,7 +3471,7 @@ type CreateServiceResponse struct {
 
 func (x *CreateServiceResponse) Reset() {
 	*x = CreateServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[28]
+	mi := &file_warren_v1_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3392,7 +3483,7 @@ func (x *CreateServiceResponse) String() string {
 func (*CreateServiceResponse) ProtoMessage() {}
 
 func (x *CreateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[28]
+	mi := &file_warren_v1_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3405,7 +3496,7 @@ func (x *CreateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateServiceResponse.ProtoReflect.Descriptor instead.
 func (*CreateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{28}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CreateServiceResponse) GetService() *Service {
@@ -3434,7 +3525,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[29]
+	mi := &file_warren_v1_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3446,7 +3537,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[29]
+	mi := &file_warren_v1_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3459,7 +3550,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{29}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListServicesRequest) GetPageSize() uint32 {
@@ -3487,7 +3578,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[30]
+	mi := &file_warren_v1_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3499,7 +3590,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[30]
+	mi := &file_warren_v1_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3512,7 +3603,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{30}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceEntry {
@@ -3539,7 +3630,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[31]
+	mi := &file_warren_v1_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3551,7 +3642,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[31]
+	mi := &file_warren_v1_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3564,7 +3655,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{31}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GetServiceRequest) GetRef() string {
@@ -3583,7 +3674,7 @@ type GetServiceResponse struct {
 
 func (x *GetServiceResponse) Reset() {
 	*x = GetServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[32]
+	mi := &file_warren_v1_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3595,7 +3686,7 @@ func (x *GetServiceResponse) String() string {
 func (*GetServiceResponse) ProtoMessage() {}
 
 func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[32]
+	mi := &file_warren_v1_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3608,7 +3699,7 @@ func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceResponse.ProtoReflect.Descriptor instead.
 func (*GetServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{32}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetServiceResponse) GetEntry() *ServiceEntry {
@@ -3640,7 +3731,7 @@ type UpdateServiceRequest struct {
 
 func (x *UpdateServiceRequest) Reset() {
 	*x = UpdateServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[33]
+	mi := &file_warren_v1_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3652,7 +3743,7 @@ func (x *UpdateServiceRequest) String() string {
 func (*UpdateServiceRequest) ProtoMessage() {}
 
 func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[33]
+	mi := &file_warren_v1_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3665,7 +3756,7 @@ func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{33}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UpdateServiceRequest) GetRef() string {
@@ -3730,7 +3821,7 @@ type UpdateServiceResponse struct {
 
 func (x *UpdateServiceResponse) Reset() {
 	*x = UpdateServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[34]
+	mi := &file_warren_v1_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3742,7 +3833,7 @@ func (x *UpdateServiceResponse) String() string {
 func (*UpdateServiceResponse) ProtoMessage() {}
 
 func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[34]
+	mi := &file_warren_v1_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3755,7 +3846,7 @@ func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{34}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *UpdateServiceResponse) GetService() *Service {
@@ -3794,7 +3885,7 @@ type ServicePlan struct {
 
 func (x *ServicePlan) Reset() {
 	*x = ServicePlan{}
-	mi := &file_warren_v1_service_proto_msgTypes[35]
+	mi := &file_warren_v1_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3806,7 +3897,7 @@ func (x *ServicePlan) String() string {
 func (*ServicePlan) ProtoMessage() {}
 
 func (x *ServicePlan) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[35]
+	mi := &file_warren_v1_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3819,7 +3910,7 @@ func (x *ServicePlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePlan.ProtoReflect.Descriptor instead.
 func (*ServicePlan) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{35}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ServicePlan) GetVersion() uint64 {
@@ -3867,7 +3958,7 @@ type PlannedTask struct {
 
 func (x *PlannedTask) Reset() {
 	*x = PlannedTask{}
-	mi := &file_warren_v1_service_proto_msgTypes[36]
+	mi := &file_warren_v1_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3879,7 +3970,7 @@ func (x *PlannedTask) String() string {
 func (*PlannedTask) ProtoMessage() {}
 
 func (x *PlannedTask) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[36]
+	mi := &file_warren_v1_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3892,7 +3983,7 @@ func (x *PlannedTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedTask.ProtoReflect.Descriptor instead.
 func (*PlannedTask) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{36}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PlannedTask) GetSlot() uint32 {
@@ -3965,7 +4056,7 @@ type RollBackServiceRequest struct {
 
 func (x *RollBackServiceRequest) Reset() {
 	*x = RollBackServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[37]
+	mi := &file_warren_v1_service_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3977,7 +4068,7 @@ func (x *RollBackServiceRequest) String() string {
 func (*RollBackServiceRequest) ProtoMessage() {}
 
 func (x *RollBackServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[37]
+	mi := &file_warren_v1_service_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3990,7 +4081,7 @@ func (x *RollBackServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollBackServiceRequest.ProtoReflect.Descriptor instead.
 func (*RollBackServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{37}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RollBackServiceRequest) GetRef() string {
@@ -4025,7 +4116,7 @@ type RollBackServiceResponse struct {
 
 func (x *RollBackServiceResponse) Reset() {
 	*x = RollBackServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[38]
+	mi := &file_warren_v1_service_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4037,7 +4128,7 @@ func (x *RollBackServiceResponse) String() string {
 func (*RollBackServiceResponse) ProtoMessage() {}
 
 func (x *RollBackServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[38]
+	mi := &file_warren_v1_service_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4050,7 +4141,7 @@ func (x *RollBackServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollBackServiceResponse.ProtoReflect.Descriptor instead.
 func (*RollBackServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{38}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RollBackServiceResponse) GetService() *Service {
@@ -4076,7 +4167,7 @@ type ListRevisionsRequest struct {
 
 func (x *ListRevisionsRequest) Reset() {
 	*x = ListRevisionsRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[39]
+	mi := &file_warren_v1_service_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4088,7 +4179,7 @@ func (x *ListRevisionsRequest) String() string {
 func (*ListRevisionsRequest) ProtoMessage() {}
 
 func (x *ListRevisionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[39]
+	mi := &file_warren_v1_service_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4101,7 +4192,7 @@ func (x *ListRevisionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevisionsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevisionsRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{39}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListRevisionsRequest) GetRef() string {
@@ -4120,7 +4211,7 @@ type ListRevisionsResponse struct {
 
 func (x *ListRevisionsResponse) Reset() {
 	*x = ListRevisionsResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[40]
+	mi := &file_warren_v1_service_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4132,7 +4223,7 @@ func (x *ListRevisionsResponse) String() string {
 func (*ListRevisionsResponse) ProtoMessage() {}
 
 func (x *ListRevisionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[40]
+	mi := &file_warren_v1_service_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4145,7 +4236,7 @@ func (x *ListRevisionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevisionsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevisionsResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{40}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListRevisionsResponse) GetRevisions() []*RevisionEntry {
@@ -4169,7 +4260,7 @@ type RevisionEntry struct {
 
 func (x *RevisionEntry) Reset() {
 	*x = RevisionEntry{}
-	mi := &file_warren_v1_service_proto_msgTypes[41]
+	mi := &file_warren_v1_service_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4181,7 +4272,7 @@ func (x *RevisionEntry) String() string {
 func (*RevisionEntry) ProtoMessage() {}
 
 func (x *RevisionEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[41]
+	mi := &file_warren_v1_service_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4194,7 +4285,7 @@ func (x *RevisionEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevisionEntry.ProtoReflect.Descriptor instead.
 func (*RevisionEntry) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{41}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RevisionEntry) GetRevision() *Revision {
@@ -4227,7 +4318,7 @@ type PauseRolloutRequest struct {
 
 func (x *PauseRolloutRequest) Reset() {
 	*x = PauseRolloutRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[42]
+	mi := &file_warren_v1_service_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4239,7 +4330,7 @@ func (x *PauseRolloutRequest) String() string {
 func (*PauseRolloutRequest) ProtoMessage() {}
 
 func (x *PauseRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[42]
+	mi := &file_warren_v1_service_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4252,7 +4343,7 @@ func (x *PauseRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRolloutRequest.ProtoReflect.Descriptor instead.
 func (*PauseRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{42}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PauseRolloutRequest) GetRef() string {
@@ -4271,7 +4362,7 @@ type PauseRolloutResponse struct {
 
 func (x *PauseRolloutResponse) Reset() {
 	*x = PauseRolloutResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[43]
+	mi := &file_warren_v1_service_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4283,7 +4374,7 @@ func (x *PauseRolloutResponse) String() string {
 func (*PauseRolloutResponse) ProtoMessage() {}
 
 func (x *PauseRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[43]
+	mi := &file_warren_v1_service_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4296,7 +4387,7 @@ func (x *PauseRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRolloutResponse.ProtoReflect.Descriptor instead.
 func (*PauseRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{43}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PauseRolloutResponse) GetService() *Service {
@@ -4317,7 +4408,7 @@ type ResumeRolloutRequest struct {
 
 func (x *ResumeRolloutRequest) Reset() {
 	*x = ResumeRolloutRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[44]
+	mi := &file_warren_v1_service_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4329,7 +4420,7 @@ func (x *ResumeRolloutRequest) String() string {
 func (*ResumeRolloutRequest) ProtoMessage() {}
 
 func (x *ResumeRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[44]
+	mi := &file_warren_v1_service_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4342,7 +4433,7 @@ func (x *ResumeRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ResumeRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{44}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ResumeRolloutRequest) GetRef() string {
@@ -4368,7 +4459,7 @@ type ResumeRolloutResponse struct {
 
 func (x *ResumeRolloutResponse) Reset() {
 	*x = ResumeRolloutResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[45]
+	mi := &file_warren_v1_service_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4380,7 +4471,7 @@ func (x *ResumeRolloutResponse) String() string {
 func (*ResumeRolloutResponse) ProtoMessage() {}
 
 func (x *ResumeRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[45]
+	mi := &file_warren_v1_service_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4393,7 +4484,7 @@ func (x *ResumeRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeRolloutResponse.ProtoReflect.Descriptor instead.
 func (*ResumeRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{45}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ResumeRolloutResponse) GetService() *Service {
@@ -4412,7 +4503,7 @@ type PromoteRolloutRequest struct {
 
 func (x *PromoteRolloutRequest) Reset() {
 	*x = PromoteRolloutRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[46]
+	mi := &file_warren_v1_service_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4424,7 +4515,7 @@ func (x *PromoteRolloutRequest) String() string {
 func (*PromoteRolloutRequest) ProtoMessage() {}
 
 func (x *PromoteRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[46]
+	mi := &file_warren_v1_service_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4437,7 +4528,7 @@ func (x *PromoteRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteRolloutRequest.ProtoReflect.Descriptor instead.
 func (*PromoteRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{46}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PromoteRolloutRequest) GetRef() string {
@@ -4456,7 +4547,7 @@ type PromoteRolloutResponse struct {
 
 func (x *PromoteRolloutResponse) Reset() {
 	*x = PromoteRolloutResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[47]
+	mi := &file_warren_v1_service_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4468,7 +4559,7 @@ func (x *PromoteRolloutResponse) String() string {
 func (*PromoteRolloutResponse) ProtoMessage() {}
 
 func (x *PromoteRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[47]
+	mi := &file_warren_v1_service_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4481,7 +4572,7 @@ func (x *PromoteRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteRolloutResponse.ProtoReflect.Descriptor instead.
 func (*PromoteRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{47}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PromoteRolloutResponse) GetService() *Service {
@@ -4500,7 +4591,7 @@ type AcceptRollbackRequest struct {
 
 func (x *AcceptRollbackRequest) Reset() {
 	*x = AcceptRollbackRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[48]
+	mi := &file_warren_v1_service_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4512,7 +4603,7 @@ func (x *AcceptRollbackRequest) String() string {
 func (*AcceptRollbackRequest) ProtoMessage() {}
 
 func (x *AcceptRollbackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[48]
+	mi := &file_warren_v1_service_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4525,7 +4616,7 @@ func (x *AcceptRollbackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptRollbackRequest.ProtoReflect.Descriptor instead.
 func (*AcceptRollbackRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{48}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *AcceptRollbackRequest) GetRef() string {
@@ -4544,7 +4635,7 @@ type AcceptRollbackResponse struct {
 
 func (x *AcceptRollbackResponse) Reset() {
 	*x = AcceptRollbackResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[49]
+	mi := &file_warren_v1_service_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4556,7 +4647,7 @@ func (x *AcceptRollbackResponse) String() string {
 func (*AcceptRollbackResponse) ProtoMessage() {}
 
 func (x *AcceptRollbackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[49]
+	mi := &file_warren_v1_service_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4569,7 +4660,7 @@ func (x *AcceptRollbackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptRollbackResponse.ProtoReflect.Descriptor instead.
 func (*AcceptRollbackResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{49}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *AcceptRollbackResponse) GetService() *Service {
@@ -4588,7 +4679,7 @@ type RebalanceServiceRequest struct {
 
 func (x *RebalanceServiceRequest) Reset() {
 	*x = RebalanceServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[50]
+	mi := &file_warren_v1_service_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4600,7 +4691,7 @@ func (x *RebalanceServiceRequest) String() string {
 func (*RebalanceServiceRequest) ProtoMessage() {}
 
 func (x *RebalanceServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[50]
+	mi := &file_warren_v1_service_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4613,7 +4704,7 @@ func (x *RebalanceServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceServiceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{50}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RebalanceServiceRequest) GetRef() string {
@@ -4634,7 +4725,7 @@ type RebalanceServiceResponse struct {
 
 func (x *RebalanceServiceResponse) Reset() {
 	*x = RebalanceServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[51]
+	mi := &file_warren_v1_service_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4646,7 +4737,7 @@ func (x *RebalanceServiceResponse) String() string {
 func (*RebalanceServiceResponse) ProtoMessage() {}
 
 func (x *RebalanceServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[51]
+	mi := &file_warren_v1_service_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4659,7 +4750,7 @@ func (x *RebalanceServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceServiceResponse.ProtoReflect.Descriptor instead.
 func (*RebalanceServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{51}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RebalanceServiceResponse) GetService() *Service {
@@ -4687,7 +4778,7 @@ type RerunJobRequest struct {
 
 func (x *RerunJobRequest) Reset() {
 	*x = RerunJobRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[52]
+	mi := &file_warren_v1_service_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4699,7 +4790,7 @@ func (x *RerunJobRequest) String() string {
 func (*RerunJobRequest) ProtoMessage() {}
 
 func (x *RerunJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[52]
+	mi := &file_warren_v1_service_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4712,7 +4803,7 @@ func (x *RerunJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RerunJobRequest.ProtoReflect.Descriptor instead.
 func (*RerunJobRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{52}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RerunJobRequest) GetRef() string {
@@ -4738,7 +4829,7 @@ type RerunJobResponse struct {
 
 func (x *RerunJobResponse) Reset() {
 	*x = RerunJobResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[53]
+	mi := &file_warren_v1_service_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4750,7 +4841,7 @@ func (x *RerunJobResponse) String() string {
 func (*RerunJobResponse) ProtoMessage() {}
 
 func (x *RerunJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[53]
+	mi := &file_warren_v1_service_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4763,7 +4854,7 @@ func (x *RerunJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RerunJobResponse.ProtoReflect.Descriptor instead.
 func (*RerunJobResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{53}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RerunJobResponse) GetService() *Service {
@@ -4782,7 +4873,7 @@ type StopJobRequest struct {
 
 func (x *StopJobRequest) Reset() {
 	*x = StopJobRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[54]
+	mi := &file_warren_v1_service_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4794,7 +4885,7 @@ func (x *StopJobRequest) String() string {
 func (*StopJobRequest) ProtoMessage() {}
 
 func (x *StopJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[54]
+	mi := &file_warren_v1_service_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4807,7 +4898,7 @@ func (x *StopJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopJobRequest.ProtoReflect.Descriptor instead.
 func (*StopJobRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{54}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *StopJobRequest) GetRef() string {
@@ -4826,7 +4917,7 @@ type StopJobResponse struct {
 
 func (x *StopJobResponse) Reset() {
 	*x = StopJobResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[55]
+	mi := &file_warren_v1_service_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4838,7 +4929,7 @@ func (x *StopJobResponse) String() string {
 func (*StopJobResponse) ProtoMessage() {}
 
 func (x *StopJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[55]
+	mi := &file_warren_v1_service_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4851,7 +4942,7 @@ func (x *StopJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopJobResponse.ProtoReflect.Descriptor instead.
 func (*StopJobResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{55}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *StopJobResponse) GetService() *Service {
@@ -4871,7 +4962,7 @@ type ScaleServiceRequest struct {
 
 func (x *ScaleServiceRequest) Reset() {
 	*x = ScaleServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[56]
+	mi := &file_warren_v1_service_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4883,7 +4974,7 @@ func (x *ScaleServiceRequest) String() string {
 func (*ScaleServiceRequest) ProtoMessage() {}
 
 func (x *ScaleServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[56]
+	mi := &file_warren_v1_service_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4896,7 +4987,7 @@ func (x *ScaleServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScaleServiceRequest.ProtoReflect.Descriptor instead.
 func (*ScaleServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{56}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ScaleServiceRequest) GetRef() string {
@@ -4922,7 +5013,7 @@ type ScaleServiceResponse struct {
 
 func (x *ScaleServiceResponse) Reset() {
 	*x = ScaleServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[57]
+	mi := &file_warren_v1_service_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4934,7 +5025,7 @@ func (x *ScaleServiceResponse) String() string {
 func (*ScaleServiceResponse) ProtoMessage() {}
 
 func (x *ScaleServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[57]
+	mi := &file_warren_v1_service_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4947,7 +5038,7 @@ func (x *ScaleServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScaleServiceResponse.ProtoReflect.Descriptor instead.
 func (*ScaleServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{57}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ScaleServiceResponse) GetService() *Service {
@@ -4966,7 +5057,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[58]
+	mi := &file_warren_v1_service_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4978,7 +5069,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[58]
+	mi := &file_warren_v1_service_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4991,7 +5082,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{58}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DeleteServiceRequest) GetRef() string {
@@ -5010,7 +5101,7 @@ type DeleteServiceResponse struct {
 
 func (x *DeleteServiceResponse) Reset() {
 	*x = DeleteServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[59]
+	mi := &file_warren_v1_service_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5022,7 +5113,7 @@ func (x *DeleteServiceResponse) String() string {
 func (*DeleteServiceResponse) ProtoMessage() {}
 
 func (x *DeleteServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[59]
+	mi := &file_warren_v1_service_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5035,7 +5126,7 @@ func (x *DeleteServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceResponse.ProtoReflect.Descriptor instead.
 func (*DeleteServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{59}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DeleteServiceResponse) GetService() *Service {
@@ -5054,7 +5145,7 @@ type WatchServiceRequest struct {
 
 func (x *WatchServiceRequest) Reset() {
 	*x = WatchServiceRequest{}
-	mi := &file_warren_v1_service_proto_msgTypes[60]
+	mi := &file_warren_v1_service_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5066,7 +5157,7 @@ func (x *WatchServiceRequest) String() string {
 func (*WatchServiceRequest) ProtoMessage() {}
 
 func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[60]
+	mi := &file_warren_v1_service_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5079,7 +5170,7 @@ func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceRequest.ProtoReflect.Descriptor instead.
 func (*WatchServiceRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{60}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *WatchServiceRequest) GetRef() string {
@@ -5103,7 +5194,7 @@ type WatchServiceResponse struct {
 
 func (x *WatchServiceResponse) Reset() {
 	*x = WatchServiceResponse{}
-	mi := &file_warren_v1_service_proto_msgTypes[61]
+	mi := &file_warren_v1_service_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5115,7 +5206,7 @@ func (x *WatchServiceResponse) String() string {
 func (*WatchServiceResponse) ProtoMessage() {}
 
 func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_service_proto_msgTypes[61]
+	mi := &file_warren_v1_service_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5128,7 +5219,7 @@ func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceResponse.ProtoReflect.Descriptor instead.
 func (*WatchServiceResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_service_proto_rawDescGZIP(), []int{61}
+	return file_warren_v1_service_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *WatchServiceResponse) GetService() *Service {
@@ -5277,7 +5368,8 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x06target\x18\x03 \x01(\rR\x06target\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12!\n" +
-	"\fkeeps_client\x18\x06 \x01(\bR\vkeepsClient\"\xd1\t\n" +
+	"\fkeeps_client\x18\x06 \x01(\bR\vkeepsClient\"\xa0\n" +
+	"\n" +
 	"\vServiceSpec\x12\x1b\n" +
 	"\x04name\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18?R\x04name\x12U\n" +
 	"\x06labels\x18\x02 \x03(\v2\".warren.v1.ServiceSpec.LabelsEntryB\x19\xbaH\x16\x9a\x01\x13\x10\x80\x02\"\ar\x05\x10\x01\x18\x80\x02*\x05r\x03\x18\x80 R\x06labels\x12;\n" +
@@ -5306,11 +5398,19 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x102\"\x06r\x04\x10\x01\x18?R\x06alerts\x126\n" +
 	"\vauto_update\x18\x12 \x01(\v2\x15.warren.v1.AutoUpdateR\n" +
 	"autoUpdate\x12i\n" +
-	"\fshared_auths\x18\x13 \x03(\v2\x15.warren.v1.SharedAuthB/\xbaH\x05\x92\x01\x02\x10 ҥ\x19#\b\x04\x10\x02\x1a\x1dforward auth for other stacksR\vsharedAuths\x1a9\n" +
+	"\fshared_auths\x18\x13 \x03(\v2\x15.warren.v1.SharedAuthB/\xbaH\x05\x92\x01\x02\x10 ҥ\x19#\b\x04\x10\x02\x1a\x1dforward auth for other stacksR\vsharedAuths\x12M\n" +
+	"\x06backup\x18\x14 \x01(\v2\x18.warren.v1.ServiceBackupB\x1bҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\x06backup\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\r\n" +
-	"\x04mode\x12\x05\xbaH\x02\b\x01\"\xbf\x02\n" +
+	"\x04mode\x12\x05\xbaH\x02\b\x01\"\x96\x02\n" +
+	"\rServiceBackup\x12)\n" +
+	"\acommand\x18\x01 \x03(\tB\x0f\xbaH\x06\x92\x01\x03\x10\x80\x02ҥ\x19\x02\b\x05R\acommand\x128\n" +
+	"\x0frestore_command\x18\x02 \x03(\tB\x0f\xbaH\x06\x92\x01\x03\x10\x80\x02ҥ\x19\x02\b\x05R\x0erestoreCommand\x126\n" +
+	"\x0ecommand_mounts\x18\x03 \x03(\tB\x0f\xbaH\x06\x92\x01\x03\x10\x80\x02ҥ\x19\x02\b\x05R\rcommandMounts\x120\n" +
+	"\vfile_mounts\x18\x04 \x03(\tB\x0f\xbaH\x06\x92\x01\x03\x10\x80\x02ҥ\x19\x02\b\x05R\n" +
+	"fileMounts\x126\n" +
+	"\x0eskipped_mounts\x18\x05 \x03(\tB\x0f\xbaH\x06\x92\x01\x03\x10\x80\x02ҥ\x19\x02\b\x05R\rskippedMounts\"\xbf\x02\n" +
 	"\n" +
 	"AutoUpdate\x12:\n" +
 	"\x05level\x18\x01 \x01(\x0e2\x1a.warren.v1.AutoUpdateLevelB\b\xbaH\x05\x82\x01\x02\x10\x01R\x05level\x12 \n" +
@@ -5635,7 +5735,7 @@ func file_warren_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_warren_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
+var file_warren_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
 var file_warren_v1_service_proto_goTypes = []any{
 	(UpdateObstacleCode)(0),          // 0: warren.v1.UpdateObstacleCode
 	(RolloutState)(0),                // 1: warren.v1.RolloutState
@@ -5659,233 +5759,235 @@ var file_warren_v1_service_proto_goTypes = []any{
 	(*ServiceEndpoint)(nil),          // 19: warren.v1.ServiceEndpoint
 	(*PublishedPort)(nil),            // 20: warren.v1.PublishedPort
 	(*ServiceSpec)(nil),              // 21: warren.v1.ServiceSpec
-	(*AutoUpdate)(nil),               // 22: warren.v1.AutoUpdate
-	(*NodeLossPolicy)(nil),           // 23: warren.v1.NodeLossPolicy
-	(*NetworkAttachment)(nil),        // 24: warren.v1.NetworkAttachment
-	(*EndpointSpec)(nil),             // 25: warren.v1.EndpointSpec
-	(*ReplicatedMode)(nil),           // 26: warren.v1.ReplicatedMode
-	(*GlobalMode)(nil),               // 27: warren.v1.GlobalMode
-	(*Placement)(nil),                // 28: warren.v1.Placement
-	(*UpdatePolicy)(nil),             // 29: warren.v1.UpdatePolicy
-	(*CanaryStep)(nil),               // 30: warren.v1.CanaryStep
-	(*Revision)(nil),                 // 31: warren.v1.Revision
-	(*RolloutOutcome)(nil),           // 32: warren.v1.RolloutOutcome
-	(*ServiceProgress)(nil),          // 33: warren.v1.ServiceProgress
-	(*SlotProgress)(nil),             // 34: warren.v1.SlotProgress
-	(*ServiceEntry)(nil),             // 35: warren.v1.ServiceEntry
-	(*CreateServiceRequest)(nil),     // 36: warren.v1.CreateServiceRequest
-	(*CreateServiceResponse)(nil),    // 37: warren.v1.CreateServiceResponse
-	(*ListServicesRequest)(nil),      // 38: warren.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),     // 39: warren.v1.ListServicesResponse
-	(*GetServiceRequest)(nil),        // 40: warren.v1.GetServiceRequest
-	(*GetServiceResponse)(nil),       // 41: warren.v1.GetServiceResponse
-	(*UpdateServiceRequest)(nil),     // 42: warren.v1.UpdateServiceRequest
-	(*UpdateServiceResponse)(nil),    // 43: warren.v1.UpdateServiceResponse
-	(*ServicePlan)(nil),              // 44: warren.v1.ServicePlan
-	(*PlannedTask)(nil),              // 45: warren.v1.PlannedTask
-	(*RollBackServiceRequest)(nil),   // 46: warren.v1.RollBackServiceRequest
-	(*RollBackServiceResponse)(nil),  // 47: warren.v1.RollBackServiceResponse
-	(*ListRevisionsRequest)(nil),     // 48: warren.v1.ListRevisionsRequest
-	(*ListRevisionsResponse)(nil),    // 49: warren.v1.ListRevisionsResponse
-	(*RevisionEntry)(nil),            // 50: warren.v1.RevisionEntry
-	(*PauseRolloutRequest)(nil),      // 51: warren.v1.PauseRolloutRequest
-	(*PauseRolloutResponse)(nil),     // 52: warren.v1.PauseRolloutResponse
-	(*ResumeRolloutRequest)(nil),     // 53: warren.v1.ResumeRolloutRequest
-	(*ResumeRolloutResponse)(nil),    // 54: warren.v1.ResumeRolloutResponse
-	(*PromoteRolloutRequest)(nil),    // 55: warren.v1.PromoteRolloutRequest
-	(*PromoteRolloutResponse)(nil),   // 56: warren.v1.PromoteRolloutResponse
-	(*AcceptRollbackRequest)(nil),    // 57: warren.v1.AcceptRollbackRequest
-	(*AcceptRollbackResponse)(nil),   // 58: warren.v1.AcceptRollbackResponse
-	(*RebalanceServiceRequest)(nil),  // 59: warren.v1.RebalanceServiceRequest
-	(*RebalanceServiceResponse)(nil), // 60: warren.v1.RebalanceServiceResponse
-	(*RerunJobRequest)(nil),          // 61: warren.v1.RerunJobRequest
-	(*RerunJobResponse)(nil),         // 62: warren.v1.RerunJobResponse
-	(*StopJobRequest)(nil),           // 63: warren.v1.StopJobRequest
-	(*StopJobResponse)(nil),          // 64: warren.v1.StopJobResponse
-	(*ScaleServiceRequest)(nil),      // 65: warren.v1.ScaleServiceRequest
-	(*ScaleServiceResponse)(nil),     // 66: warren.v1.ScaleServiceResponse
-	(*DeleteServiceRequest)(nil),     // 67: warren.v1.DeleteServiceRequest
-	(*DeleteServiceResponse)(nil),    // 68: warren.v1.DeleteServiceResponse
-	(*WatchServiceRequest)(nil),      // 69: warren.v1.WatchServiceRequest
-	(*WatchServiceResponse)(nil),     // 70: warren.v1.WatchServiceResponse
-	nil,                              // 71: warren.v1.NewerImage.PlatformDigestsEntry
-	nil,                              // 72: warren.v1.ServiceSpec.LabelsEntry
-	(*Meta)(nil),                     // 73: warren.v1.Meta
-	(*JobRun)(nil),                   // 74: warren.v1.JobRun
-	(*JobOrders)(nil),                // 75: warren.v1.JobOrders
-	(*RequestComparison)(nil),        // 76: warren.v1.RequestComparison
-	(*Maintenance)(nil),              // 77: warren.v1.Maintenance
-	(*ServiceChange)(nil),            // 78: warren.v1.ServiceChange
-	(*timestamppb.Timestamp)(nil),    // 79: google.protobuf.Timestamp
-	(*Route)(nil),                    // 80: warren.v1.Route
-	(*Reason)(nil),                   // 81: warren.v1.Reason
-	(Protocol)(0),                    // 82: warren.v1.Protocol
-	(*ReplicatedJobMode)(nil),        // 83: warren.v1.ReplicatedJobMode
-	(*GlobalJobMode)(nil),            // 84: warren.v1.GlobalJobMode
-	(*TaskSpec)(nil),                 // 85: warren.v1.TaskSpec
-	(*Dependency)(nil),               // 86: warren.v1.Dependency
-	(*JobPolicy)(nil),                // 87: warren.v1.JobPolicy
-	(*SharedAuth)(nil),               // 88: warren.v1.SharedAuth
-	(*durationpb.Duration)(nil),      // 89: google.protobuf.Duration
-	(*PortSpec)(nil),                 // 90: warren.v1.PortSpec
-	(RequestCheck)(0),                // 91: warren.v1.RequestCheck
-	(*StepProgress)(nil),             // 92: warren.v1.StepProgress
-	(TaskState)(0),                   // 93: warren.v1.TaskState
-	(*Condition)(nil),                // 94: warren.v1.Condition
+	(*ServiceBackup)(nil),            // 22: warren.v1.ServiceBackup
+	(*AutoUpdate)(nil),               // 23: warren.v1.AutoUpdate
+	(*NodeLossPolicy)(nil),           // 24: warren.v1.NodeLossPolicy
+	(*NetworkAttachment)(nil),        // 25: warren.v1.NetworkAttachment
+	(*EndpointSpec)(nil),             // 26: warren.v1.EndpointSpec
+	(*ReplicatedMode)(nil),           // 27: warren.v1.ReplicatedMode
+	(*GlobalMode)(nil),               // 28: warren.v1.GlobalMode
+	(*Placement)(nil),                // 29: warren.v1.Placement
+	(*UpdatePolicy)(nil),             // 30: warren.v1.UpdatePolicy
+	(*CanaryStep)(nil),               // 31: warren.v1.CanaryStep
+	(*Revision)(nil),                 // 32: warren.v1.Revision
+	(*RolloutOutcome)(nil),           // 33: warren.v1.RolloutOutcome
+	(*ServiceProgress)(nil),          // 34: warren.v1.ServiceProgress
+	(*SlotProgress)(nil),             // 35: warren.v1.SlotProgress
+	(*ServiceEntry)(nil),             // 36: warren.v1.ServiceEntry
+	(*CreateServiceRequest)(nil),     // 37: warren.v1.CreateServiceRequest
+	(*CreateServiceResponse)(nil),    // 38: warren.v1.CreateServiceResponse
+	(*ListServicesRequest)(nil),      // 39: warren.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),     // 40: warren.v1.ListServicesResponse
+	(*GetServiceRequest)(nil),        // 41: warren.v1.GetServiceRequest
+	(*GetServiceResponse)(nil),       // 42: warren.v1.GetServiceResponse
+	(*UpdateServiceRequest)(nil),     // 43: warren.v1.UpdateServiceRequest
+	(*UpdateServiceResponse)(nil),    // 44: warren.v1.UpdateServiceResponse
+	(*ServicePlan)(nil),              // 45: warren.v1.ServicePlan
+	(*PlannedTask)(nil),              // 46: warren.v1.PlannedTask
+	(*RollBackServiceRequest)(nil),   // 47: warren.v1.RollBackServiceRequest
+	(*RollBackServiceResponse)(nil),  // 48: warren.v1.RollBackServiceResponse
+	(*ListRevisionsRequest)(nil),     // 49: warren.v1.ListRevisionsRequest
+	(*ListRevisionsResponse)(nil),    // 50: warren.v1.ListRevisionsResponse
+	(*RevisionEntry)(nil),            // 51: warren.v1.RevisionEntry
+	(*PauseRolloutRequest)(nil),      // 52: warren.v1.PauseRolloutRequest
+	(*PauseRolloutResponse)(nil),     // 53: warren.v1.PauseRolloutResponse
+	(*ResumeRolloutRequest)(nil),     // 54: warren.v1.ResumeRolloutRequest
+	(*ResumeRolloutResponse)(nil),    // 55: warren.v1.ResumeRolloutResponse
+	(*PromoteRolloutRequest)(nil),    // 56: warren.v1.PromoteRolloutRequest
+	(*PromoteRolloutResponse)(nil),   // 57: warren.v1.PromoteRolloutResponse
+	(*AcceptRollbackRequest)(nil),    // 58: warren.v1.AcceptRollbackRequest
+	(*AcceptRollbackResponse)(nil),   // 59: warren.v1.AcceptRollbackResponse
+	(*RebalanceServiceRequest)(nil),  // 60: warren.v1.RebalanceServiceRequest
+	(*RebalanceServiceResponse)(nil), // 61: warren.v1.RebalanceServiceResponse
+	(*RerunJobRequest)(nil),          // 62: warren.v1.RerunJobRequest
+	(*RerunJobResponse)(nil),         // 63: warren.v1.RerunJobResponse
+	(*StopJobRequest)(nil),           // 64: warren.v1.StopJobRequest
+	(*StopJobResponse)(nil),          // 65: warren.v1.StopJobResponse
+	(*ScaleServiceRequest)(nil),      // 66: warren.v1.ScaleServiceRequest
+	(*ScaleServiceResponse)(nil),     // 67: warren.v1.ScaleServiceResponse
+	(*DeleteServiceRequest)(nil),     // 68: warren.v1.DeleteServiceRequest
+	(*DeleteServiceResponse)(nil),    // 69: warren.v1.DeleteServiceResponse
+	(*WatchServiceRequest)(nil),      // 70: warren.v1.WatchServiceRequest
+	(*WatchServiceResponse)(nil),     // 71: warren.v1.WatchServiceResponse
+	nil,                              // 72: warren.v1.NewerImage.PlatformDigestsEntry
+	nil,                              // 73: warren.v1.ServiceSpec.LabelsEntry
+	(*Meta)(nil),                     // 74: warren.v1.Meta
+	(*JobRun)(nil),                   // 75: warren.v1.JobRun
+	(*JobOrders)(nil),                // 76: warren.v1.JobOrders
+	(*RequestComparison)(nil),        // 77: warren.v1.RequestComparison
+	(*Maintenance)(nil),              // 78: warren.v1.Maintenance
+	(*ServiceChange)(nil),            // 79: warren.v1.ServiceChange
+	(*timestamppb.Timestamp)(nil),    // 80: google.protobuf.Timestamp
+	(*Route)(nil),                    // 81: warren.v1.Route
+	(*Reason)(nil),                   // 82: warren.v1.Reason
+	(Protocol)(0),                    // 83: warren.v1.Protocol
+	(*ReplicatedJobMode)(nil),        // 84: warren.v1.ReplicatedJobMode
+	(*GlobalJobMode)(nil),            // 85: warren.v1.GlobalJobMode
+	(*TaskSpec)(nil),                 // 86: warren.v1.TaskSpec
+	(*Dependency)(nil),               // 87: warren.v1.Dependency
+	(*JobPolicy)(nil),                // 88: warren.v1.JobPolicy
+	(*SharedAuth)(nil),               // 89: warren.v1.SharedAuth
+	(*durationpb.Duration)(nil),      // 90: google.protobuf.Duration
+	(*PortSpec)(nil),                 // 91: warren.v1.PortSpec
+	(RequestCheck)(0),                // 92: warren.v1.RequestCheck
+	(*StepProgress)(nil),             // 93: warren.v1.StepProgress
+	(TaskState)(0),                   // 94: warren.v1.TaskState
+	(*Condition)(nil),                // 95: warren.v1.Condition
 }
 var file_warren_v1_service_proto_depIdxs = []int32{
-	73,  // 0: warren.v1.Service.meta:type_name -> warren.v1.Meta
+	74,  // 0: warren.v1.Service.meta:type_name -> warren.v1.Meta
 	21,  // 1: warren.v1.Service.spec:type_name -> warren.v1.ServiceSpec
 	19,  // 2: warren.v1.Service.endpoint:type_name -> warren.v1.ServiceEndpoint
 	15,  // 3: warren.v1.Service.rollout:type_name -> warren.v1.Rollout
 	17,  // 4: warren.v1.Service.orders:type_name -> warren.v1.RolloutOrders
-	74,  // 5: warren.v1.Service.job:type_name -> warren.v1.JobRun
-	75,  // 6: warren.v1.Service.job_orders:type_name -> warren.v1.JobOrders
+	75,  // 5: warren.v1.Service.job:type_name -> warren.v1.JobRun
+	76,  // 6: warren.v1.Service.job_orders:type_name -> warren.v1.JobOrders
 	14,  // 7: warren.v1.Service.revision_ports:type_name -> warren.v1.RevisionPorts
 	10,  // 8: warren.v1.Service.image_updates:type_name -> warren.v1.ImageUpdates
-	76,  // 9: warren.v1.Service.request_comparison:type_name -> warren.v1.RequestComparison
-	77,  // 10: warren.v1.Service.maintenance:type_name -> warren.v1.Maintenance
-	78,  // 11: warren.v1.Service.changes:type_name -> warren.v1.ServiceChange
+	77,  // 9: warren.v1.Service.request_comparison:type_name -> warren.v1.RequestComparison
+	78,  // 10: warren.v1.Service.maintenance:type_name -> warren.v1.Maintenance
+	79,  // 11: warren.v1.Service.changes:type_name -> warren.v1.ServiceChange
 	12,  // 12: warren.v1.ImageUpdates.newer:type_name -> warren.v1.NewerImage
 	13,  // 13: warren.v1.ImageUpdates.failed:type_name -> warren.v1.FailedImage
 	12,  // 14: warren.v1.ImageUpdates.current:type_name -> warren.v1.NewerImage
-	79,  // 15: warren.v1.ImageUpdates.outdated_since:type_name -> google.protobuf.Timestamp
+	80,  // 15: warren.v1.ImageUpdates.outdated_since:type_name -> google.protobuf.Timestamp
 	11,  // 16: warren.v1.ImageUpdates.check_obstacle:type_name -> warren.v1.UpdateObstacle
 	11,  // 17: warren.v1.ImageUpdates.install_obstacle:type_name -> warren.v1.UpdateObstacle
 	0,   // 18: warren.v1.UpdateObstacle.code:type_name -> warren.v1.UpdateObstacleCode
-	79,  // 19: warren.v1.UpdateObstacle.since:type_name -> google.protobuf.Timestamp
-	79,  // 20: warren.v1.UpdateObstacle.until:type_name -> google.protobuf.Timestamp
-	79,  // 21: warren.v1.UpdateObstacle.alert_at:type_name -> google.protobuf.Timestamp
-	79,  // 22: warren.v1.NewerImage.built_at:type_name -> google.protobuf.Timestamp
-	79,  // 23: warren.v1.NewerImage.found_at:type_name -> google.protobuf.Timestamp
-	71,  // 24: warren.v1.NewerImage.platform_digests:type_name -> warren.v1.NewerImage.PlatformDigestsEntry
-	79,  // 25: warren.v1.FailedImage.at:type_name -> google.protobuf.Timestamp
+	80,  // 19: warren.v1.UpdateObstacle.since:type_name -> google.protobuf.Timestamp
+	80,  // 20: warren.v1.UpdateObstacle.until:type_name -> google.protobuf.Timestamp
+	80,  // 21: warren.v1.UpdateObstacle.alert_at:type_name -> google.protobuf.Timestamp
+	80,  // 22: warren.v1.NewerImage.built_at:type_name -> google.protobuf.Timestamp
+	80,  // 23: warren.v1.NewerImage.found_at:type_name -> google.protobuf.Timestamp
+	72,  // 24: warren.v1.NewerImage.platform_digests:type_name -> warren.v1.NewerImage.PlatformDigestsEntry
+	80,  // 25: warren.v1.FailedImage.at:type_name -> google.protobuf.Timestamp
 	20,  // 26: warren.v1.RevisionPorts.ports:type_name -> warren.v1.PublishedPort
-	80,  // 27: warren.v1.RevisionPorts.routes:type_name -> warren.v1.Route
+	81,  // 27: warren.v1.RevisionPorts.routes:type_name -> warren.v1.Route
 	1,   // 28: warren.v1.Rollout.state:type_name -> warren.v1.RolloutState
-	79,  // 29: warren.v1.Rollout.started_at:type_name -> google.protobuf.Timestamp
-	79,  // 30: warren.v1.Rollout.since:type_name -> google.protobuf.Timestamp
-	79,  // 31: warren.v1.Rollout.advanced_at:type_name -> google.protobuf.Timestamp
-	79,  // 32: warren.v1.Rollout.step_since:type_name -> google.protobuf.Timestamp
-	79,  // 33: warren.v1.Rollout.keep_until:type_name -> google.protobuf.Timestamp
-	81,  // 34: warren.v1.Rollout.reason:type_name -> warren.v1.Reason
-	79,  // 35: warren.v1.Rollout.missing_since:type_name -> google.protobuf.Timestamp
+	80,  // 29: warren.v1.Rollout.started_at:type_name -> google.protobuf.Timestamp
+	80,  // 30: warren.v1.Rollout.since:type_name -> google.protobuf.Timestamp
+	80,  // 31: warren.v1.Rollout.advanced_at:type_name -> google.protobuf.Timestamp
+	80,  // 32: warren.v1.Rollout.step_since:type_name -> google.protobuf.Timestamp
+	80,  // 33: warren.v1.Rollout.keep_until:type_name -> google.protobuf.Timestamp
+	82,  // 34: warren.v1.Rollout.reason:type_name -> warren.v1.Reason
+	80,  // 35: warren.v1.Rollout.missing_since:type_name -> google.protobuf.Timestamp
 	16,  // 36: warren.v1.Rollout.awaited:type_name -> warren.v1.AwaitedService
 	18,  // 37: warren.v1.RolloutOrders.overrides:type_name -> warren.v1.RolloutOverrides
-	79,  // 38: warren.v1.RolloutOrders.accepted_rollback:type_name -> google.protobuf.Timestamp
+	80,  // 38: warren.v1.RolloutOrders.accepted_rollback:type_name -> google.protobuf.Timestamp
 	20,  // 39: warren.v1.ServiceEndpoint.ports:type_name -> warren.v1.PublishedPort
-	82,  // 40: warren.v1.PublishedPort.protocol:type_name -> warren.v1.Protocol
-	72,  // 41: warren.v1.ServiceSpec.labels:type_name -> warren.v1.ServiceSpec.LabelsEntry
-	26,  // 42: warren.v1.ServiceSpec.replicated:type_name -> warren.v1.ReplicatedMode
-	27,  // 43: warren.v1.ServiceSpec.global:type_name -> warren.v1.GlobalMode
-	83,  // 44: warren.v1.ServiceSpec.replicated_job:type_name -> warren.v1.ReplicatedJobMode
-	84,  // 45: warren.v1.ServiceSpec.global_job:type_name -> warren.v1.GlobalJobMode
-	85,  // 46: warren.v1.ServiceSpec.task:type_name -> warren.v1.TaskSpec
-	28,  // 47: warren.v1.ServiceSpec.placement:type_name -> warren.v1.Placement
-	29,  // 48: warren.v1.ServiceSpec.update:type_name -> warren.v1.UpdatePolicy
-	24,  // 49: warren.v1.ServiceSpec.networks:type_name -> warren.v1.NetworkAttachment
-	25,  // 50: warren.v1.ServiceSpec.endpoint:type_name -> warren.v1.EndpointSpec
-	29,  // 51: warren.v1.ServiceSpec.rollback:type_name -> warren.v1.UpdatePolicy
-	23,  // 52: warren.v1.ServiceSpec.node_loss:type_name -> warren.v1.NodeLossPolicy
-	86,  // 53: warren.v1.ServiceSpec.depends_on:type_name -> warren.v1.Dependency
-	87,  // 54: warren.v1.ServiceSpec.job:type_name -> warren.v1.JobPolicy
-	80,  // 55: warren.v1.ServiceSpec.routes:type_name -> warren.v1.Route
-	22,  // 56: warren.v1.ServiceSpec.auto_update:type_name -> warren.v1.AutoUpdate
-	88,  // 57: warren.v1.ServiceSpec.shared_auths:type_name -> warren.v1.SharedAuth
-	2,   // 58: warren.v1.AutoUpdate.level:type_name -> warren.v1.AutoUpdateLevel
-	89,  // 59: warren.v1.AutoUpdate.min_age:type_name -> google.protobuf.Duration
-	3,   // 60: warren.v1.NodeLossPolicy.action:type_name -> warren.v1.NodeLossAction
-	89,  // 61: warren.v1.NodeLossPolicy.wait:type_name -> google.protobuf.Duration
-	4,   // 62: warren.v1.EndpointSpec.mode:type_name -> warren.v1.EndpointMode
-	90,  // 63: warren.v1.EndpointSpec.ports:type_name -> warren.v1.PortSpec
-	89,  // 64: warren.v1.UpdatePolicy.delay:type_name -> google.protobuf.Duration
-	7,   // 65: warren.v1.UpdatePolicy.order:type_name -> warren.v1.UpdateOrder
-	89,  // 66: warren.v1.UpdatePolicy.monitor:type_name -> google.protobuf.Duration
-	5,   // 67: warren.v1.UpdatePolicy.failure_action:type_name -> warren.v1.FailureAction
-	89,  // 68: warren.v1.UpdatePolicy.progress_deadline:type_name -> google.protobuf.Duration
-	6,   // 69: warren.v1.UpdatePolicy.strategy:type_name -> warren.v1.RolloutStrategy
-	30,  // 70: warren.v1.UpdatePolicy.canary:type_name -> warren.v1.CanaryStep
-	89,  // 71: warren.v1.UpdatePolicy.keep:type_name -> google.protobuf.Duration
-	91,  // 72: warren.v1.UpdatePolicy.request_check:type_name -> warren.v1.RequestCheck
-	89,  // 73: warren.v1.CanaryStep.hold:type_name -> google.protobuf.Duration
-	73,  // 74: warren.v1.Revision.meta:type_name -> warren.v1.Meta
-	85,  // 75: warren.v1.Revision.task:type_name -> warren.v1.TaskSpec
-	32,  // 76: warren.v1.Revision.outcome:type_name -> warren.v1.RolloutOutcome
-	92,  // 77: warren.v1.Revision.steps:type_name -> warren.v1.StepProgress
-	1,   // 78: warren.v1.RolloutOutcome.state:type_name -> warren.v1.RolloutState
-	79,  // 79: warren.v1.RolloutOutcome.at:type_name -> google.protobuf.Timestamp
-	79,  // 80: warren.v1.ServiceProgress.reason_at:type_name -> google.protobuf.Timestamp
-	34,  // 81: warren.v1.ServiceProgress.slots:type_name -> warren.v1.SlotProgress
-	81,  // 82: warren.v1.ServiceProgress.reason_details:type_name -> warren.v1.Reason
-	81,  // 83: warren.v1.ServiceProgress.stuck_reason:type_name -> warren.v1.Reason
-	79,  // 84: warren.v1.ServiceProgress.stuck_at:type_name -> google.protobuf.Timestamp
-	93,  // 85: warren.v1.SlotProgress.state:type_name -> warren.v1.TaskState
-	9,   // 86: warren.v1.ServiceEntry.service:type_name -> warren.v1.Service
-	33,  // 87: warren.v1.ServiceEntry.progress:type_name -> warren.v1.ServiceProgress
-	94,  // 88: warren.v1.ServiceEntry.condition:type_name -> warren.v1.Condition
-	21,  // 89: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	9,   // 90: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
-	35,  // 91: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
-	35,  // 92: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
-	21,  // 93: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	18,  // 94: warren.v1.UpdateServiceRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	9,   // 95: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
-	44,  // 96: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
-	45,  // 97: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
-	8,   // 98: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
-	9,   // 99: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
-	50,  // 100: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
-	31,  // 101: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
-	9,   // 102: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
-	18,  // 103: warren.v1.ResumeRolloutRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	9,   // 104: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
-	9,   // 105: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
-	9,   // 106: warren.v1.AcceptRollbackResponse.service:type_name -> warren.v1.Service
-	9,   // 107: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
-	9,   // 108: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
-	9,   // 109: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
-	9,   // 110: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
-	9,   // 111: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
-	9,   // 112: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
-	33,  // 113: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
-	94,  // 114: warren.v1.WatchServiceResponse.condition:type_name -> warren.v1.Condition
-	36,  // 115: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
-	38,  // 116: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
-	40,  // 117: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
-	42,  // 118: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
-	65,  // 119: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
-	67,  // 120: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
-	46,  // 121: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
-	48,  // 122: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
-	51,  // 123: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
-	53,  // 124: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
-	55,  // 125: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
-	57,  // 126: warren.v1.ServiceService.AcceptRollback:input_type -> warren.v1.AcceptRollbackRequest
-	59,  // 127: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
-	61,  // 128: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
-	63,  // 129: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
-	69,  // 130: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
-	37,  // 131: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
-	39,  // 132: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
-	41,  // 133: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
-	43,  // 134: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
-	66,  // 135: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
-	68,  // 136: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
-	47,  // 137: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
-	49,  // 138: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
-	52,  // 139: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
-	54,  // 140: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
-	56,  // 141: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
-	58,  // 142: warren.v1.ServiceService.AcceptRollback:output_type -> warren.v1.AcceptRollbackResponse
-	60,  // 143: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
-	62,  // 144: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
-	64,  // 145: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
-	70,  // 146: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
-	131, // [131:147] is the sub-list for method output_type
-	115, // [115:131] is the sub-list for method input_type
-	115, // [115:115] is the sub-list for extension type_name
-	115, // [115:115] is the sub-list for extension extendee
-	0,   // [0:115] is the sub-list for field type_name
+	83,  // 40: warren.v1.PublishedPort.protocol:type_name -> warren.v1.Protocol
+	73,  // 41: warren.v1.ServiceSpec.labels:type_name -> warren.v1.ServiceSpec.LabelsEntry
+	27,  // 42: warren.v1.ServiceSpec.replicated:type_name -> warren.v1.ReplicatedMode
+	28,  // 43: warren.v1.ServiceSpec.global:type_name -> warren.v1.GlobalMode
+	84,  // 44: warren.v1.ServiceSpec.replicated_job:type_name -> warren.v1.ReplicatedJobMode
+	85,  // 45: warren.v1.ServiceSpec.global_job:type_name -> warren.v1.GlobalJobMode
+	86,  // 46: warren.v1.ServiceSpec.task:type_name -> warren.v1.TaskSpec
+	29,  // 47: warren.v1.ServiceSpec.placement:type_name -> warren.v1.Placement
+	30,  // 48: warren.v1.ServiceSpec.update:type_name -> warren.v1.UpdatePolicy
+	25,  // 49: warren.v1.ServiceSpec.networks:type_name -> warren.v1.NetworkAttachment
+	26,  // 50: warren.v1.ServiceSpec.endpoint:type_name -> warren.v1.EndpointSpec
+	30,  // 51: warren.v1.ServiceSpec.rollback:type_name -> warren.v1.UpdatePolicy
+	24,  // 52: warren.v1.ServiceSpec.node_loss:type_name -> warren.v1.NodeLossPolicy
+	87,  // 53: warren.v1.ServiceSpec.depends_on:type_name -> warren.v1.Dependency
+	88,  // 54: warren.v1.ServiceSpec.job:type_name -> warren.v1.JobPolicy
+	81,  // 55: warren.v1.ServiceSpec.routes:type_name -> warren.v1.Route
+	23,  // 56: warren.v1.ServiceSpec.auto_update:type_name -> warren.v1.AutoUpdate
+	89,  // 57: warren.v1.ServiceSpec.shared_auths:type_name -> warren.v1.SharedAuth
+	22,  // 58: warren.v1.ServiceSpec.backup:type_name -> warren.v1.ServiceBackup
+	2,   // 59: warren.v1.AutoUpdate.level:type_name -> warren.v1.AutoUpdateLevel
+	90,  // 60: warren.v1.AutoUpdate.min_age:type_name -> google.protobuf.Duration
+	3,   // 61: warren.v1.NodeLossPolicy.action:type_name -> warren.v1.NodeLossAction
+	90,  // 62: warren.v1.NodeLossPolicy.wait:type_name -> google.protobuf.Duration
+	4,   // 63: warren.v1.EndpointSpec.mode:type_name -> warren.v1.EndpointMode
+	91,  // 64: warren.v1.EndpointSpec.ports:type_name -> warren.v1.PortSpec
+	90,  // 65: warren.v1.UpdatePolicy.delay:type_name -> google.protobuf.Duration
+	7,   // 66: warren.v1.UpdatePolicy.order:type_name -> warren.v1.UpdateOrder
+	90,  // 67: warren.v1.UpdatePolicy.monitor:type_name -> google.protobuf.Duration
+	5,   // 68: warren.v1.UpdatePolicy.failure_action:type_name -> warren.v1.FailureAction
+	90,  // 69: warren.v1.UpdatePolicy.progress_deadline:type_name -> google.protobuf.Duration
+	6,   // 70: warren.v1.UpdatePolicy.strategy:type_name -> warren.v1.RolloutStrategy
+	31,  // 71: warren.v1.UpdatePolicy.canary:type_name -> warren.v1.CanaryStep
+	90,  // 72: warren.v1.UpdatePolicy.keep:type_name -> google.protobuf.Duration
+	92,  // 73: warren.v1.UpdatePolicy.request_check:type_name -> warren.v1.RequestCheck
+	90,  // 74: warren.v1.CanaryStep.hold:type_name -> google.protobuf.Duration
+	74,  // 75: warren.v1.Revision.meta:type_name -> warren.v1.Meta
+	86,  // 76: warren.v1.Revision.task:type_name -> warren.v1.TaskSpec
+	33,  // 77: warren.v1.Revision.outcome:type_name -> warren.v1.RolloutOutcome
+	93,  // 78: warren.v1.Revision.steps:type_name -> warren.v1.StepProgress
+	1,   // 79: warren.v1.RolloutOutcome.state:type_name -> warren.v1.RolloutState
+	80,  // 80: warren.v1.RolloutOutcome.at:type_name -> google.protobuf.Timestamp
+	80,  // 81: warren.v1.ServiceProgress.reason_at:type_name -> google.protobuf.Timestamp
+	35,  // 82: warren.v1.ServiceProgress.slots:type_name -> warren.v1.SlotProgress
+	82,  // 83: warren.v1.ServiceProgress.reason_details:type_name -> warren.v1.Reason
+	82,  // 84: warren.v1.ServiceProgress.stuck_reason:type_name -> warren.v1.Reason
+	80,  // 85: warren.v1.ServiceProgress.stuck_at:type_name -> google.protobuf.Timestamp
+	94,  // 86: warren.v1.SlotProgress.state:type_name -> warren.v1.TaskState
+	9,   // 87: warren.v1.ServiceEntry.service:type_name -> warren.v1.Service
+	34,  // 88: warren.v1.ServiceEntry.progress:type_name -> warren.v1.ServiceProgress
+	95,  // 89: warren.v1.ServiceEntry.condition:type_name -> warren.v1.Condition
+	21,  // 90: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	9,   // 91: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
+	36,  // 92: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
+	36,  // 93: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
+	21,  // 94: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	18,  // 95: warren.v1.UpdateServiceRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	9,   // 96: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
+	45,  // 97: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
+	46,  // 98: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
+	8,   // 99: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
+	9,   // 100: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
+	51,  // 101: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
+	32,  // 102: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
+	9,   // 103: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
+	18,  // 104: warren.v1.ResumeRolloutRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	9,   // 105: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
+	9,   // 106: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
+	9,   // 107: warren.v1.AcceptRollbackResponse.service:type_name -> warren.v1.Service
+	9,   // 108: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 109: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
+	9,   // 110: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
+	9,   // 111: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 112: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 113: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
+	34,  // 114: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
+	95,  // 115: warren.v1.WatchServiceResponse.condition:type_name -> warren.v1.Condition
+	37,  // 116: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
+	39,  // 117: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
+	41,  // 118: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
+	43,  // 119: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
+	66,  // 120: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
+	68,  // 121: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
+	47,  // 122: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
+	49,  // 123: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
+	52,  // 124: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
+	54,  // 125: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
+	56,  // 126: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
+	58,  // 127: warren.v1.ServiceService.AcceptRollback:input_type -> warren.v1.AcceptRollbackRequest
+	60,  // 128: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
+	62,  // 129: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
+	64,  // 130: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
+	70,  // 131: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
+	38,  // 132: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
+	40,  // 133: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
+	42,  // 134: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
+	44,  // 135: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
+	67,  // 136: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
+	69,  // 137: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
+	48,  // 138: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
+	50,  // 139: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
+	53,  // 140: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
+	55,  // 141: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
+	57,  // 142: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
+	59,  // 143: warren.v1.ServiceService.AcceptRollback:output_type -> warren.v1.AcceptRollbackResponse
+	61,  // 144: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
+	63,  // 145: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
+	65,  // 146: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
+	71,  // 147: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
+	132, // [132:148] is the sub-list for method output_type
+	116, // [116:132] is the sub-list for method input_type
+	116, // [116:116] is the sub-list for extension type_name
+	116, // [116:116] is the sub-list for extension extendee
+	0,   // [0:116] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_service_proto_init() }
@@ -5918,7 +6020,7 @@ func file_warren_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_service_proto_rawDesc), len(file_warren_v1_service_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   64,
+			NumMessages:   65,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -3046,6 +3046,10 @@ type OpenStream struct {
 	//	*OpenStream_ProbeAddress
 	//	*OpenStream_TakeAddress
 	//	*OpenStream_ImportVolume
+	//	*OpenStream_BackUp
+	//	*OpenStream_StageRestore
+	//	*OpenStream_RestoreCommand
+	//	*OpenStream_FinishRestore
 	Purpose       isOpenStream_Purpose `protobuf_oneof:"purpose"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3338,6 +3342,42 @@ func (x *OpenStream) GetImportVolume() *ImportVolumePurpose {
 	return nil
 }
 
+func (x *OpenStream) GetBackUp() *BackUpPurpose {
+	if x != nil {
+		if x, ok := x.Purpose.(*OpenStream_BackUp); ok {
+			return x.BackUp
+		}
+	}
+	return nil
+}
+
+func (x *OpenStream) GetStageRestore() *StageRestorePurpose {
+	if x != nil {
+		if x, ok := x.Purpose.(*OpenStream_StageRestore); ok {
+			return x.StageRestore
+		}
+	}
+	return nil
+}
+
+func (x *OpenStream) GetRestoreCommand() *RestoreCommandPurpose {
+	if x != nil {
+		if x, ok := x.Purpose.(*OpenStream_RestoreCommand); ok {
+			return x.RestoreCommand
+		}
+	}
+	return nil
+}
+
+func (x *OpenStream) GetFinishRestore() *FinishRestorePurpose {
+	if x != nil {
+		if x, ok := x.Purpose.(*OpenStream_FinishRestore); ok {
+			return x.FinishRestore
+		}
+	}
+	return nil
+}
+
 type isOpenStream_Purpose interface {
 	isOpenStream_Purpose()
 }
@@ -3452,6 +3492,22 @@ type OpenStream_ImportVolume struct {
 	ImportVolume *ImportVolumePurpose `protobuf:"bytes,28,opt,name=import_volume,json=importVolume,proto3,oneof"`
 }
 
+type OpenStream_BackUp struct {
+	BackUp *BackUpPurpose `protobuf:"bytes,29,opt,name=back_up,json=backUp,proto3,oneof"`
+}
+
+type OpenStream_StageRestore struct {
+	StageRestore *StageRestorePurpose `protobuf:"bytes,30,opt,name=stage_restore,json=stageRestore,proto3,oneof"`
+}
+
+type OpenStream_RestoreCommand struct {
+	RestoreCommand *RestoreCommandPurpose `protobuf:"bytes,31,opt,name=restore_command,json=restoreCommand,proto3,oneof"`
+}
+
+type OpenStream_FinishRestore struct {
+	FinishRestore *FinishRestorePurpose `protobuf:"bytes,32,opt,name=finish_restore,json=finishRestore,proto3,oneof"`
+}
+
 func (*OpenStream_Logs) isOpenStream_Purpose() {}
 
 func (*OpenStream_Peers) isOpenStream_Purpose() {}
@@ -3505,6 +3561,14 @@ func (*OpenStream_ProbeAddress) isOpenStream_Purpose() {}
 func (*OpenStream_TakeAddress) isOpenStream_Purpose() {}
 
 func (*OpenStream_ImportVolume) isOpenStream_Purpose() {}
+
+func (*OpenStream_BackUp) isOpenStream_Purpose() {}
+
+func (*OpenStream_StageRestore) isOpenStream_Purpose() {}
+
+func (*OpenStream_RestoreCommand) isOpenStream_Purpose() {}
+
+func (*OpenStream_FinishRestore) isOpenStream_Purpose() {}
 
 // Asks the agent to copy a plain volume into the mirrored volume with the same id: first all files, and
 // then the last changes, when the manager requests it on the stream. The agent sends its progress as
@@ -5241,6 +5305,7 @@ type RelayRequest struct {
 	//	*RelayRequest_Progress
 	//	*RelayRequest_WrittenVolumes
 	//	*RelayRequest_AddressOwner
+	//	*RelayRequest_Backup
 	Data isRelayRequest_Data `protobuf_oneof:"data"`
 	// How much the manager may send on this stream, counted from its start: the size in bytes of the
 	// encoded messages, and 5 for each message. The manager may exceed the limit with one message. The
@@ -5484,6 +5549,15 @@ func (x *RelayRequest) GetAddressOwner() string {
 	return ""
 }
 
+func (x *RelayRequest) GetBackup() *BackupReport {
+	if x != nil {
+		if x, ok := x.Data.(*RelayRequest_Backup); ok {
+			return x.Backup
+		}
+	}
+	return nil
+}
+
 func (x *RelayRequest) GetReceiveLimit() uint64 {
 	if x != nil {
 		return x.ReceiveLimit
@@ -5588,6 +5662,10 @@ type RelayRequest_AddressOwner struct {
 	AddressOwner string `protobuf:"bytes,23,opt,name=address_owner,json=addressOwner,proto3,oneof"`
 }
 
+type RelayRequest_Backup struct {
+	Backup *BackupReport `protobuf:"bytes,24,opt,name=backup,proto3,oneof"`
+}
+
 func (*RelayRequest_Logs) isRelayRequest_Data() {}
 
 func (*RelayRequest_Error) isRelayRequest_Data() {}
@@ -5629,6 +5707,8 @@ func (*RelayRequest_Progress) isRelayRequest_Data() {}
 func (*RelayRequest_WrittenVolumes) isRelayRequest_Data() {}
 
 func (*RelayRequest_AddressOwner) isRelayRequest_Data() {}
+
+func (*RelayRequest_Backup) isRelayRequest_Data() {}
 
 // A part of a blob, or the state of an upload.
 type BlobData struct {
@@ -6368,7 +6448,9 @@ type RelayResponse struct {
 	// ExecPurpose and AttachPurpose.
 	Input *ProgramInput `protobuf:"bytes,4,opt,name=input,proto3" json:"input,omitempty"`
 	// WriteVolumePurpose, with `done`: the same as in VolumeData.
-	FolderRecord  []byte `protobuf:"bytes,5,opt,name=folder_record,json=folderRecord,proto3" json:"folder_record,omitempty"`
+	FolderRecord []byte `protobuf:"bytes,5,opt,name=folder_record,json=folderRecord,proto3" json:"folder_record,omitempty"`
+	// BackUpPurpose: the next step.
+	BackupStep    BackupStep `protobuf:"varint,6,opt,name=backup_step,json=backupStep,proto3,enum=warren.v1.BackupStep" json:"backup_step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6436,6 +6518,13 @@ func (x *RelayResponse) GetFolderRecord() []byte {
 		return x.FolderRecord
 	}
 	return nil
+}
+
+func (x *RelayResponse) GetBackupStep() BackupStep {
+	if x != nil {
+		return x.BackupStep
+	}
+	return BackupStep_BACKUP_STEP_UNSPECIFIED
 }
 
 // What an agent needs to find and authenticate the managers, and the cluster's settings for agents.
@@ -7486,7 +7575,7 @@ var File_warren_v1_session_proto protoreflect.FileDescriptor
 
 const file_warren_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/session.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/cluster.proto\x1a\x1awarren/v1/comparison.proto\x1a\x19warren/v1/container.proto\x1a\x14warren/v1/exec.proto\x1a\x15warren/v1/image.proto\x1a\x17warren/v1/ingress.proto\x1a\x13warren/v1/log.proto\x1a\x16warren/v1/mirror.proto\x1a\x17warren/v1/network.proto\x1a\x14warren/v1/node.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x17warren/v1/service.proto\x1a\x16warren/v1/system.proto\x1a\x14warren/v1/task.proto\x1a\x16warren/v1/volume.proto\"\xd9\x05\n" +
+	"\x17warren/v1/session.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1bwarren/v1/backup_node.proto\x1a\x17warren/v1/cluster.proto\x1a\x1awarren/v1/comparison.proto\x1a\x19warren/v1/container.proto\x1a\x14warren/v1/exec.proto\x1a\x15warren/v1/image.proto\x1a\x17warren/v1/ingress.proto\x1a\x13warren/v1/log.proto\x1a\x16warren/v1/mirror.proto\x1a\x17warren/v1/network.proto\x1a\x14warren/v1/node.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x17warren/v1/service.proto\x1a\x16warren/v1/system.proto\x1a\x14warren/v1/task.proto\x1a\x16warren/v1/volume.proto\"\xd9\x05\n" +
 	"\rAttendRequest\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x10.warren.v1.HelloH\x00R\x05hello\x124\n" +
 	"\theartbeat\x18\x02 \x01(\v2\x14.warren.v1.HeartbeatH\x00R\theartbeat\x121\n" +
@@ -7714,7 +7803,7 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\bR\x04name\x12&\n" +
 	"\acontent\x18\x02 \x01(\fB\f\xbaH\x06z\x04\x18\x80\xa0\x1f\x80\x01\x01R\acontent\x12\x16\n" +
 	"\x06delete\x18\x03 \x01(\bR\x06delete\"\x17\n" +
-	"\x15PutSharedFileResponse\"\x86\r\n" +
+	"\x15PutSharedFileResponse\"\x99\x0f\n" +
 	"\n" +
 	"OpenStream\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12,\n" +
@@ -7752,7 +7841,11 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"findWrites\x12@\n" +
 	"\rprobe_address\x18\x1a \x01(\v2\x19.warren.v1.AddressPurposeH\x00R\fprobeAddress\x12>\n" +
 	"\ftake_address\x18\x1b \x01(\v2\x19.warren.v1.AddressPurposeH\x00R\vtakeAddress\x12E\n" +
-	"\rimport_volume\x18\x1c \x01(\v2\x1e.warren.v1.ImportVolumePurposeH\x00R\fimportVolumeB\t\n" +
+	"\rimport_volume\x18\x1c \x01(\v2\x1e.warren.v1.ImportVolumePurposeH\x00R\fimportVolume\x123\n" +
+	"\aback_up\x18\x1d \x01(\v2\x18.warren.v1.BackUpPurposeH\x00R\x06backUp\x12E\n" +
+	"\rstage_restore\x18\x1e \x01(\v2\x1e.warren.v1.StageRestorePurposeH\x00R\fstageRestore\x12K\n" +
+	"\x0frestore_command\x18\x1f \x01(\v2 .warren.v1.RestoreCommandPurposeH\x00R\x0erestoreCommand\x12H\n" +
+	"\x0efinish_restore\x18  \x01(\v2\x1f.warren.v1.FinishRestorePurposeH\x00R\rfinishRestoreB\t\n" +
 	"\apurpose\"K\n" +
 	"\x13ImportVolumePurpose\x12\x1b\n" +
 	"\tvolume_id\x18\x01 \x01(\tR\bvolumeId\x12\x17\n" +
@@ -7869,7 +7962,7 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\x0eUpgradePurpose\x127\n" +
 	"\arequest\x18\x01 \x01(\v2\x1d.warren.v1.UpgradeNodeRequestR\arequest\"*\n" +
 	"\vCloseStream\x12\x1b\n" +
-	"\tstream_id\x18\x01 \x01(\tR\bstreamId\"\xf9\b\n" +
+	"\tstream_id\x18\x01 \x01(\tR\bstreamId\"\xac\t\n" +
 	"\fRelayRequest\x12$\n" +
 	"\tstream_id\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18@R\bstreamId\x12)\n" +
 	"\x04logs\x18\x02 \x01(\v2\x13.warren.v1.LogBatchH\x00R\x04logs\x12\x16\n" +
@@ -7894,7 +7987,8 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\x0fstored_manifest\x18\x14 \x01(\v2\x19.warren.v1.StoredManifestH\x00R\x0estoredManifest\x12\x1c\n" +
 	"\bprogress\x18\x15 \x01(\tH\x00R\bprogress\x12D\n" +
 	"\x0fwritten_volumes\x18\x16 \x01(\v2\x19.warren.v1.WrittenVolumesH\x00R\x0ewrittenVolumes\x12%\n" +
-	"\raddress_owner\x18\x17 \x01(\tH\x00R\faddressOwner\x12#\n" +
+	"\raddress_owner\x18\x17 \x01(\tH\x00R\faddressOwner\x121\n" +
+	"\x06backup\x18\x18 \x01(\v2\x17.warren.v1.BackupReportH\x00R\x06backup\x12#\n" +
 	"\rreceive_limit\x18\x10 \x01(\x04R\freceiveLimitB\x06\n" +
 	"\x04data\"\xf3\x01\n" +
 	"\bBlobData\x12\x12\n" +
@@ -7956,13 +8050,15 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\rfolder_record\x18\a \x01(\fR\ffolderRecord\"Q\n" +
 	"\bLogBatch\x12(\n" +
 	"\x05lines\x18\x01 \x03(\v2\x12.warren.v1.LogLineR\x05lines\x12\x1b\n" +
-	"\tcaught_up\x18\x02 \x01(\bR\bcaughtUp\"\xae\x01\n" +
+	"\tcaught_up\x18\x02 \x01(\bR\bcaughtUp\"\xe6\x01\n" +
 	"\rRelayResponse\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12!\n" +
 	"\fsend_changes\x18\x02 \x01(\bR\vsendChanges\x12\x12\n" +
 	"\x04done\x18\x03 \x01(\bR\x04done\x12-\n" +
 	"\x05input\x18\x04 \x01(\v2\x17.warren.v1.ProgramInputR\x05input\x12#\n" +
-	"\rfolder_record\x18\x05 \x01(\fR\ffolderRecord\"\xbd\x01\n" +
+	"\rfolder_record\x18\x05 \x01(\fR\ffolderRecord\x126\n" +
+	"\vbackup_step\x18\x06 \x01(\x0e2\x15.warren.v1.BackupStepR\n" +
+	"backupStep\"\xbd\x01\n" +
 	"\tDirectory\x12\x1a\n" +
 	"\bmanagers\x18\x01 \x03(\tR\bmanagers\x12\x14\n" +
 	"\x05roots\x18\x02 \x03(\fR\x05roots\x12\x16\n" +
@@ -8208,32 +8304,38 @@ var file_warren_v1_session_proto_goTypes = []any{
 	(*Volume)(nil),                   // 112: warren.v1.Volume
 	(*SharedFile)(nil),               // 113: warren.v1.SharedFile
 	(*IngressSettings)(nil),          // 114: warren.v1.IngressSettings
-	(*ExecStart)(nil),                // 115: warren.v1.ExecStart
-	(*AttachStart)(nil),              // 116: warren.v1.AttachStart
-	(*CopyToStart)(nil),              // 117: warren.v1.CopyToStart
-	(*ForwardStart)(nil),             // 118: warren.v1.ForwardStart
-	(*LogSelection)(nil),             // 119: warren.v1.LogSelection
-	(*UpgradeNodeRequest)(nil),       // 120: warren.v1.UpgradeNodeRequest
-	(*NodeUsage)(nil),                // 121: warren.v1.NodeUsage
-	(*NodeDisk)(nil),                 // 122: warren.v1.NodeDisk
-	(*PrunedImages)(nil),             // 123: warren.v1.PrunedImages
-	(*ProgramOutput)(nil),            // 124: warren.v1.ProgramOutput
-	(*CertificateStates)(nil),        // 125: warren.v1.CertificateStates
-	(*UpgradeNodeResponse)(nil),      // 126: warren.v1.UpgradeNodeResponse
-	(*ImageBlob)(nil),                // 127: warren.v1.ImageBlob
-	(BackupConsistency)(0),           // 128: warren.v1.BackupConsistency
-	(*LogLine)(nil),                  // 129: warren.v1.LogLine
-	(*ProgramInput)(nil),             // 130: warren.v1.ProgramInput
-	(SecretsOnNodes)(0),              // 131: warren.v1.SecretsOnNodes
-	(*OverlayPeer)(nil),              // 132: warren.v1.OverlayPeer
-	(*Ping)(nil),                     // 133: warren.v1.Ping
-	(*PublishedPort)(nil),            // 134: warren.v1.PublishedPort
-	(*NetworkAttachment)(nil),        // 135: warren.v1.NetworkAttachment
-	(*PortSpec)(nil),                 // 136: warren.v1.PortSpec
-	(*Route)(nil),                    // 137: warren.v1.Route
-	(*RevisionPorts)(nil),            // 138: warren.v1.RevisionPorts
-	(*ComparedRollout)(nil),          // 139: warren.v1.ComparedRollout
-	(*TaskPort)(nil),                 // 140: warren.v1.TaskPort
+	(*BackUpPurpose)(nil),            // 115: warren.v1.BackUpPurpose
+	(*StageRestorePurpose)(nil),      // 116: warren.v1.StageRestorePurpose
+	(*RestoreCommandPurpose)(nil),    // 117: warren.v1.RestoreCommandPurpose
+	(*FinishRestorePurpose)(nil),     // 118: warren.v1.FinishRestorePurpose
+	(*ExecStart)(nil),                // 119: warren.v1.ExecStart
+	(*AttachStart)(nil),              // 120: warren.v1.AttachStart
+	(*CopyToStart)(nil),              // 121: warren.v1.CopyToStart
+	(*ForwardStart)(nil),             // 122: warren.v1.ForwardStart
+	(*LogSelection)(nil),             // 123: warren.v1.LogSelection
+	(*UpgradeNodeRequest)(nil),       // 124: warren.v1.UpgradeNodeRequest
+	(*NodeUsage)(nil),                // 125: warren.v1.NodeUsage
+	(*NodeDisk)(nil),                 // 126: warren.v1.NodeDisk
+	(*PrunedImages)(nil),             // 127: warren.v1.PrunedImages
+	(*ProgramOutput)(nil),            // 128: warren.v1.ProgramOutput
+	(*CertificateStates)(nil),        // 129: warren.v1.CertificateStates
+	(*UpgradeNodeResponse)(nil),      // 130: warren.v1.UpgradeNodeResponse
+	(*BackupReport)(nil),             // 131: warren.v1.BackupReport
+	(*ImageBlob)(nil),                // 132: warren.v1.ImageBlob
+	(BackupConsistency)(0),           // 133: warren.v1.BackupConsistency
+	(*LogLine)(nil),                  // 134: warren.v1.LogLine
+	(*ProgramInput)(nil),             // 135: warren.v1.ProgramInput
+	(BackupStep)(0),                  // 136: warren.v1.BackupStep
+	(SecretsOnNodes)(0),              // 137: warren.v1.SecretsOnNodes
+	(*OverlayPeer)(nil),              // 138: warren.v1.OverlayPeer
+	(*Ping)(nil),                     // 139: warren.v1.Ping
+	(*PublishedPort)(nil),            // 140: warren.v1.PublishedPort
+	(*NetworkAttachment)(nil),        // 141: warren.v1.NetworkAttachment
+	(*PortSpec)(nil),                 // 142: warren.v1.PortSpec
+	(*Route)(nil),                    // 143: warren.v1.Route
+	(*RevisionPorts)(nil),            // 144: warren.v1.RevisionPorts
+	(*ComparedRollout)(nil),          // 145: warren.v1.ComparedRollout
+	(*TaskPort)(nil),                 // 146: warren.v1.TaskPort
 }
 var file_warren_v1_session_proto_depIdxs = []int32{
 	3,   // 0: warren.v1.AttendRequest.hello:type_name -> warren.v1.Hello
@@ -8326,75 +8428,81 @@ var file_warren_v1_session_proto_depIdxs = []int32{
 	56,  // 87: warren.v1.OpenStream.probe_address:type_name -> warren.v1.AddressPurpose
 	56,  // 88: warren.v1.OpenStream.take_address:type_name -> warren.v1.AddressPurpose
 	40,  // 89: warren.v1.OpenStream.import_volume:type_name -> warren.v1.ImportVolumePurpose
-	13,  // 90: warren.v1.TryTaskPurpose.assignment:type_name -> warren.v1.Assignment
-	115, // 91: warren.v1.ExecPurpose.start:type_name -> warren.v1.ExecStart
-	116, // 92: warren.v1.AttachPurpose.start:type_name -> warren.v1.AttachStart
-	117, // 93: warren.v1.WriteFilesPurpose.start:type_name -> warren.v1.CopyToStart
-	118, // 94: warren.v1.ForwardPurpose.start:type_name -> warren.v1.ForwardStart
-	112, // 95: warren.v1.WriteVolumePurpose.volume:type_name -> warren.v1.Volume
-	58,  // 96: warren.v1.AddressAssignments.assignments:type_name -> warren.v1.AddressAssignment
-	59,  // 97: warren.v1.AddressAssignment.peers:type_name -> warren.v1.AddressPeer
-	105, // 98: warren.v1.UsagePurpose.interval:type_name -> google.protobuf.Duration
-	119, // 99: warren.v1.LogsPurpose.selection:type_name -> warren.v1.LogSelection
-	120, // 100: warren.v1.UpgradePurpose.request:type_name -> warren.v1.UpgradeNodeRequest
-	81,  // 101: warren.v1.RelayRequest.logs:type_name -> warren.v1.LogBatch
-	84,  // 102: warren.v1.RelayRequest.peers:type_name -> warren.v1.PeerList
-	85,  // 103: warren.v1.RelayRequest.pings:type_name -> warren.v1.PingList
-	121, // 104: warren.v1.RelayRequest.usage:type_name -> warren.v1.NodeUsage
-	122, // 105: warren.v1.RelayRequest.disk:type_name -> warren.v1.NodeDisk
-	123, // 106: warren.v1.RelayRequest.pruned:type_name -> warren.v1.PrunedImages
-	78,  // 107: warren.v1.RelayRequest.volume_sizes:type_name -> warren.v1.VolumeSizes
-	80,  // 108: warren.v1.RelayRequest.volume_data:type_name -> warren.v1.VolumeData
-	76,  // 109: warren.v1.RelayRequest.missing_paths:type_name -> warren.v1.MissingPaths
-	124, // 110: warren.v1.RelayRequest.program:type_name -> warren.v1.ProgramOutput
-	74,  // 111: warren.v1.RelayRequest.files:type_name -> warren.v1.FilesData
-	75,  // 112: warren.v1.RelayRequest.port:type_name -> warren.v1.PortData
-	125, // 113: warren.v1.RelayRequest.certificates:type_name -> warren.v1.CertificateStates
-	126, // 114: warren.v1.RelayRequest.upgrade:type_name -> warren.v1.UpgradeNodeResponse
-	71,  // 115: warren.v1.RelayRequest.blob:type_name -> warren.v1.BlobData
-	72,  // 116: warren.v1.RelayRequest.blobs:type_name -> warren.v1.BlobList
-	73,  // 117: warren.v1.RelayRequest.stored_manifest:type_name -> warren.v1.StoredManifest
-	77,  // 118: warren.v1.RelayRequest.written_volumes:type_name -> warren.v1.WrittenVolumes
-	127, // 119: warren.v1.BlobList.blobs:type_name -> warren.v1.ImageBlob
-	127, // 120: warren.v1.StoredManifest.blobs:type_name -> warren.v1.ImageBlob
-	98,  // 121: warren.v1.MissingPaths.unmounted:type_name -> warren.v1.MissingPaths.UnmountedEntry
-	79,  // 122: warren.v1.VolumeSizes.volumes:type_name -> warren.v1.VolumeSize
-	128, // 123: warren.v1.VolumeData.consistency:type_name -> warren.v1.BackupConsistency
-	129, // 124: warren.v1.LogBatch.lines:type_name -> warren.v1.LogLine
-	130, // 125: warren.v1.RelayResponse.input:type_name -> warren.v1.ProgramInput
-	131, // 126: warren.v1.Directory.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
-	132, // 127: warren.v1.PeerList.peers:type_name -> warren.v1.OverlayPeer
-	133, // 128: warren.v1.PingList.pings:type_name -> warren.v1.Ping
-	105, // 129: warren.v1.NetworkConfig.key_life:type_name -> google.protobuf.Duration
-	88,  // 130: warren.v1.Peers.peers:type_name -> warren.v1.Peer
-	90,  // 131: warren.v1.Endpoints.services:type_name -> warren.v1.ServiceFront
-	92,  // 132: warren.v1.Endpoints.tasks:type_name -> warren.v1.TaskEndpoint
-	134, // 133: warren.v1.ServiceFront.ports:type_name -> warren.v1.PublishedPort
-	135, // 134: warren.v1.ServiceFront.networks:type_name -> warren.v1.NetworkAttachment
-	91,  // 135: warren.v1.ServiceFront.shares:type_name -> warren.v1.RevisionShare
-	136, // 136: warren.v1.ServiceFront.host_ports:type_name -> warren.v1.PortSpec
-	134, // 137: warren.v1.ServiceFront.address_ports:type_name -> warren.v1.PublishedPort
-	137, // 138: warren.v1.ServiceFront.routes:type_name -> warren.v1.Route
-	138, // 139: warren.v1.ServiceFront.revision_ports:type_name -> warren.v1.RevisionPorts
-	139, // 140: warren.v1.ServiceFront.compared:type_name -> warren.v1.ComparedRollout
-	99,  // 141: warren.v1.ServiceFront.enable_ipv6:type_name -> warren.v1.ServiceFront.EnableIpv6Entry
-	140, // 142: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
-	112, // 143: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
-	1,   // 144: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
-	70,  // 145: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
-	32,  // 146: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
-	22,  // 147: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
-	37,  // 148: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
-	2,   // 149: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
-	82,  // 150: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
-	33,  // 151: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
-	28,  // 152: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
-	38,  // 153: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
-	149, // [149:154] is the sub-list for method output_type
-	144, // [144:149] is the sub-list for method input_type
-	144, // [144:144] is the sub-list for extension type_name
-	144, // [144:144] is the sub-list for extension extendee
-	0,   // [0:144] is the sub-list for field type_name
+	115, // 90: warren.v1.OpenStream.back_up:type_name -> warren.v1.BackUpPurpose
+	116, // 91: warren.v1.OpenStream.stage_restore:type_name -> warren.v1.StageRestorePurpose
+	117, // 92: warren.v1.OpenStream.restore_command:type_name -> warren.v1.RestoreCommandPurpose
+	118, // 93: warren.v1.OpenStream.finish_restore:type_name -> warren.v1.FinishRestorePurpose
+	13,  // 94: warren.v1.TryTaskPurpose.assignment:type_name -> warren.v1.Assignment
+	119, // 95: warren.v1.ExecPurpose.start:type_name -> warren.v1.ExecStart
+	120, // 96: warren.v1.AttachPurpose.start:type_name -> warren.v1.AttachStart
+	121, // 97: warren.v1.WriteFilesPurpose.start:type_name -> warren.v1.CopyToStart
+	122, // 98: warren.v1.ForwardPurpose.start:type_name -> warren.v1.ForwardStart
+	112, // 99: warren.v1.WriteVolumePurpose.volume:type_name -> warren.v1.Volume
+	58,  // 100: warren.v1.AddressAssignments.assignments:type_name -> warren.v1.AddressAssignment
+	59,  // 101: warren.v1.AddressAssignment.peers:type_name -> warren.v1.AddressPeer
+	105, // 102: warren.v1.UsagePurpose.interval:type_name -> google.protobuf.Duration
+	123, // 103: warren.v1.LogsPurpose.selection:type_name -> warren.v1.LogSelection
+	124, // 104: warren.v1.UpgradePurpose.request:type_name -> warren.v1.UpgradeNodeRequest
+	81,  // 105: warren.v1.RelayRequest.logs:type_name -> warren.v1.LogBatch
+	84,  // 106: warren.v1.RelayRequest.peers:type_name -> warren.v1.PeerList
+	85,  // 107: warren.v1.RelayRequest.pings:type_name -> warren.v1.PingList
+	125, // 108: warren.v1.RelayRequest.usage:type_name -> warren.v1.NodeUsage
+	126, // 109: warren.v1.RelayRequest.disk:type_name -> warren.v1.NodeDisk
+	127, // 110: warren.v1.RelayRequest.pruned:type_name -> warren.v1.PrunedImages
+	78,  // 111: warren.v1.RelayRequest.volume_sizes:type_name -> warren.v1.VolumeSizes
+	80,  // 112: warren.v1.RelayRequest.volume_data:type_name -> warren.v1.VolumeData
+	76,  // 113: warren.v1.RelayRequest.missing_paths:type_name -> warren.v1.MissingPaths
+	128, // 114: warren.v1.RelayRequest.program:type_name -> warren.v1.ProgramOutput
+	74,  // 115: warren.v1.RelayRequest.files:type_name -> warren.v1.FilesData
+	75,  // 116: warren.v1.RelayRequest.port:type_name -> warren.v1.PortData
+	129, // 117: warren.v1.RelayRequest.certificates:type_name -> warren.v1.CertificateStates
+	130, // 118: warren.v1.RelayRequest.upgrade:type_name -> warren.v1.UpgradeNodeResponse
+	71,  // 119: warren.v1.RelayRequest.blob:type_name -> warren.v1.BlobData
+	72,  // 120: warren.v1.RelayRequest.blobs:type_name -> warren.v1.BlobList
+	73,  // 121: warren.v1.RelayRequest.stored_manifest:type_name -> warren.v1.StoredManifest
+	77,  // 122: warren.v1.RelayRequest.written_volumes:type_name -> warren.v1.WrittenVolumes
+	131, // 123: warren.v1.RelayRequest.backup:type_name -> warren.v1.BackupReport
+	132, // 124: warren.v1.BlobList.blobs:type_name -> warren.v1.ImageBlob
+	132, // 125: warren.v1.StoredManifest.blobs:type_name -> warren.v1.ImageBlob
+	98,  // 126: warren.v1.MissingPaths.unmounted:type_name -> warren.v1.MissingPaths.UnmountedEntry
+	79,  // 127: warren.v1.VolumeSizes.volumes:type_name -> warren.v1.VolumeSize
+	133, // 128: warren.v1.VolumeData.consistency:type_name -> warren.v1.BackupConsistency
+	134, // 129: warren.v1.LogBatch.lines:type_name -> warren.v1.LogLine
+	135, // 130: warren.v1.RelayResponse.input:type_name -> warren.v1.ProgramInput
+	136, // 131: warren.v1.RelayResponse.backup_step:type_name -> warren.v1.BackupStep
+	137, // 132: warren.v1.Directory.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
+	138, // 133: warren.v1.PeerList.peers:type_name -> warren.v1.OverlayPeer
+	139, // 134: warren.v1.PingList.pings:type_name -> warren.v1.Ping
+	105, // 135: warren.v1.NetworkConfig.key_life:type_name -> google.protobuf.Duration
+	88,  // 136: warren.v1.Peers.peers:type_name -> warren.v1.Peer
+	90,  // 137: warren.v1.Endpoints.services:type_name -> warren.v1.ServiceFront
+	92,  // 138: warren.v1.Endpoints.tasks:type_name -> warren.v1.TaskEndpoint
+	140, // 139: warren.v1.ServiceFront.ports:type_name -> warren.v1.PublishedPort
+	141, // 140: warren.v1.ServiceFront.networks:type_name -> warren.v1.NetworkAttachment
+	91,  // 141: warren.v1.ServiceFront.shares:type_name -> warren.v1.RevisionShare
+	142, // 142: warren.v1.ServiceFront.host_ports:type_name -> warren.v1.PortSpec
+	140, // 143: warren.v1.ServiceFront.address_ports:type_name -> warren.v1.PublishedPort
+	143, // 144: warren.v1.ServiceFront.routes:type_name -> warren.v1.Route
+	144, // 145: warren.v1.ServiceFront.revision_ports:type_name -> warren.v1.RevisionPorts
+	145, // 146: warren.v1.ServiceFront.compared:type_name -> warren.v1.ComparedRollout
+	99,  // 147: warren.v1.ServiceFront.enable_ipv6:type_name -> warren.v1.ServiceFront.EnableIpv6Entry
+	146, // 148: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
+	112, // 149: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
+	1,   // 150: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
+	70,  // 151: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
+	32,  // 152: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
+	22,  // 153: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
+	37,  // 154: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
+	2,   // 155: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
+	82,  // 156: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
+	33,  // 157: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
+	28,  // 158: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
+	38,  // 159: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
+	155, // [155:160] is the sub-list for method output_type
+	150, // [150:155] is the sub-list for method input_type
+	150, // [150:150] is the sub-list for extension type_name
+	150, // [150:150] is the sub-list for extension extendee
+	0,   // [0:150] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_session_proto_init() }
@@ -8403,6 +8511,7 @@ func file_warren_v1_session_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_backup_node_proto_init()
 	file_warren_v1_cluster_proto_init()
 	file_warren_v1_comparison_proto_init()
 	file_warren_v1_container_proto_init()
@@ -8486,6 +8595,10 @@ func file_warren_v1_session_proto_init() {
 		(*OpenStream_ProbeAddress)(nil),
 		(*OpenStream_TakeAddress)(nil),
 		(*OpenStream_ImportVolume)(nil),
+		(*OpenStream_BackUp)(nil),
+		(*OpenStream_StageRestore)(nil),
+		(*OpenStream_RestoreCommand)(nil),
+		(*OpenStream_FinishRestore)(nil),
 	}
 	file_warren_v1_session_proto_msgTypes[43].OneofWrappers = []any{}
 	file_warren_v1_session_proto_msgTypes[69].OneofWrappers = []any{
@@ -8510,6 +8623,7 @@ func file_warren_v1_session_proto_init() {
 		(*RelayRequest_Progress)(nil),
 		(*RelayRequest_WrittenVolumes)(nil),
 		(*RelayRequest_AddressOwner)(nil),
+		(*RelayRequest_Backup)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

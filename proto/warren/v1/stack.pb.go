@@ -161,8 +161,10 @@ type Stack struct {
 	Removing bool `protobuf:"varint,3,opt,name=removing,proto3" json:"removing,omitempty"`
 	// Removing the stack also deletes its volumes.
 	RemovingVolumes bool `protobuf:"varint,4,opt,name=removing_volumes,json=removingVolumes,proto3" json:"removing_volumes,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set from the start of a restore, until the nodes have replaced the data.
+	Restore       *StackRestore `protobuf:"bytes,5,opt,name=restore,proto3" json:"restore,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Stack) Reset() {
@@ -223,6 +225,157 @@ func (x *Stack) GetRemovingVolumes() bool {
 	return false
 }
 
+func (x *Stack) GetRestore() *StackRestore {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
+}
+
+// A restore that is in progress.
+type StackRestore struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Also the id of its holds on volumes.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Meanwhile the scheduler places no task of the stack. Otherwise only the holds keep tasks waiting.
+	WholeStack bool `protobuf:"varint,2,opt,name=whole_stack,json=wholeStack,proto3" json:"whole_stack,omitempty"`
+	// The restore is decided, so each leader completes it. Otherwise the next leader abandons it.
+	Committed bool `protobuf:"varint,3,opt,name=committed,proto3" json:"committed,omitempty"`
+	// The data that is not replaced yet.
+	Targets []*RestoreTarget `protobuf:"bytes,4,rep,name=targets,proto3" json:"targets,omitempty"`
+	// Why the restore cannot be completed now, as text. Another restore may then replace it. That one
+	// keeps the text until it is committed, because tasks must not start on partly replaced data.
+	Problem       string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StackRestore) Reset() {
+	*x = StackRestore{}
+	mi := &file_warren_v1_stack_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StackRestore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StackRestore) ProtoMessage() {}
+
+func (x *StackRestore) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_stack_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StackRestore.ProtoReflect.Descriptor instead.
+func (*StackRestore) Descriptor() ([]byte, []int) {
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *StackRestore) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *StackRestore) GetWholeStack() bool {
+	if x != nil {
+		return x.WholeStack
+	}
+	return false
+}
+
+func (x *StackRestore) GetCommitted() bool {
+	if x != nil {
+		return x.Committed
+	}
+	return false
+}
+
+func (x *StackRestore) GetTargets() []*RestoreTarget {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
+}
+
+func (x *StackRestore) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+type RestoreTarget struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Data   *NodeData              `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
+	// The restore has created the volume, and deletes it if it is abandoned.
+	Created       bool `protobuf:"varint,3,opt,name=created,proto3" json:"created,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreTarget) Reset() {
+	*x = RestoreTarget{}
+	mi := &file_warren_v1_stack_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreTarget) ProtoMessage() {}
+
+func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_stack_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreTarget.ProtoReflect.Descriptor instead.
+func (*RestoreTarget) Descriptor() ([]byte, []int) {
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RestoreTarget) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *RestoreTarget) GetData() *NodeData {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *RestoreTarget) GetCreated() bool {
+	if x != nil {
+		return x.Created
+	}
+	return false
+}
+
 // What was deployed at one time, and the result. The content does not change, unless in_parts is set.
 type StackDeploy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -256,7 +409,7 @@ type StackDeploy struct {
 
 func (x *StackDeploy) Reset() {
 	*x = StackDeploy{}
-	mi := &file_warren_v1_stack_proto_msgTypes[1]
+	mi := &file_warren_v1_stack_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -268,7 +421,7 @@ func (x *StackDeploy) String() string {
 func (*StackDeploy) ProtoMessage() {}
 
 func (x *StackDeploy) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[1]
+	mi := &file_warren_v1_stack_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -281,7 +434,7 @@ func (x *StackDeploy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StackDeploy.ProtoReflect.Descriptor instead.
 func (*StackDeploy) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{1}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *StackDeploy) GetMeta() *Meta {
@@ -381,7 +534,7 @@ type AutomaticUpdate struct {
 
 func (x *AutomaticUpdate) Reset() {
 	*x = AutomaticUpdate{}
-	mi := &file_warren_v1_stack_proto_msgTypes[2]
+	mi := &file_warren_v1_stack_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -393,7 +546,7 @@ func (x *AutomaticUpdate) String() string {
 func (*AutomaticUpdate) ProtoMessage() {}
 
 func (x *AutomaticUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[2]
+	mi := &file_warren_v1_stack_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -406,7 +559,7 @@ func (x *AutomaticUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AutomaticUpdate.ProtoReflect.Descriptor instead.
 func (*AutomaticUpdate) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{2}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *AutomaticUpdate) GetService() string {
@@ -443,7 +596,7 @@ type DeployFailure struct {
 
 func (x *DeployFailure) Reset() {
 	*x = DeployFailure{}
-	mi := &file_warren_v1_stack_proto_msgTypes[3]
+	mi := &file_warren_v1_stack_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -455,7 +608,7 @@ func (x *DeployFailure) String() string {
 func (*DeployFailure) ProtoMessage() {}
 
 func (x *DeployFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[3]
+	mi := &file_warren_v1_stack_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -468,7 +621,7 @@ func (x *DeployFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeployFailure.ProtoReflect.Descriptor instead.
 func (*DeployFailure) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{3}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DeployFailure) GetService() string {
@@ -520,7 +673,7 @@ type StackSpec struct {
 
 func (x *StackSpec) Reset() {
 	*x = StackSpec{}
-	mi := &file_warren_v1_stack_proto_msgTypes[4]
+	mi := &file_warren_v1_stack_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -532,7 +685,7 @@ func (x *StackSpec) String() string {
 func (*StackSpec) ProtoMessage() {}
 
 func (x *StackSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[4]
+	mi := &file_warren_v1_stack_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -545,7 +698,7 @@ func (x *StackSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StackSpec.ProtoReflect.Descriptor instead.
 func (*StackSpec) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{4}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StackSpec) GetServices() []*ServiceSpec {
@@ -623,7 +776,7 @@ type StackSecret struct {
 
 func (x *StackSecret) Reset() {
 	*x = StackSecret{}
-	mi := &file_warren_v1_stack_proto_msgTypes[5]
+	mi := &file_warren_v1_stack_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -635,7 +788,7 @@ func (x *StackSecret) String() string {
 func (*StackSecret) ProtoMessage() {}
 
 func (x *StackSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[5]
+	mi := &file_warren_v1_stack_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -648,7 +801,7 @@ func (x *StackSecret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StackSecret.ProtoReflect.Descriptor instead.
 func (*StackSecret) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StackSecret) GetSpec() *SecretSpec {
@@ -677,15 +830,17 @@ type StackEntry struct {
 	// Set if the stack has a quota.
 	Quota *StackQuota `protobuf:"bytes,5,opt,name=quota,proto3" json:"quota,omitempty"`
 	// What all services and schedules of the stack may use together. Set if the stack has a quota.
-	Used          *StackQuota `protobuf:"bytes,6,opt,name=used,proto3" json:"used,omitempty"`
-	Condition     *Condition  `protobuf:"bytes,7,opt,name=condition,proto3" json:"condition,omitempty"`
+	Used      *StackQuota `protobuf:"bytes,6,opt,name=used,proto3" json:"used,omitempty"`
+	Condition *Condition  `protobuf:"bytes,7,opt,name=condition,proto3" json:"condition,omitempty"`
+	// The time of the newest complete backup that a schedule of the stack has made.
+	LastBackupAt  *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=last_backup_at,json=lastBackupAt,proto3" json:"last_backup_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StackEntry) Reset() {
 	*x = StackEntry{}
-	mi := &file_warren_v1_stack_proto_msgTypes[6]
+	mi := &file_warren_v1_stack_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -697,7 +852,7 @@ func (x *StackEntry) String() string {
 func (*StackEntry) ProtoMessage() {}
 
 func (x *StackEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[6]
+	mi := &file_warren_v1_stack_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -710,7 +865,7 @@ func (x *StackEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StackEntry.ProtoReflect.Descriptor instead.
 func (*StackEntry) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StackEntry) GetStack() *Stack {
@@ -762,6 +917,13 @@ func (x *StackEntry) GetCondition() *Condition {
 	return nil
 }
 
+func (x *StackEntry) GetLastBackupAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastBackupAt
+	}
+	return nil
+}
+
 // What a deploy does to one object of the stack.
 type StackChange struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -783,7 +945,7 @@ type StackChange struct {
 
 func (x *StackChange) Reset() {
 	*x = StackChange{}
-	mi := &file_warren_v1_stack_proto_msgTypes[7]
+	mi := &file_warren_v1_stack_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -795,7 +957,7 @@ func (x *StackChange) String() string {
 func (*StackChange) ProtoMessage() {}
 
 func (x *StackChange) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[7]
+	mi := &file_warren_v1_stack_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -808,7 +970,7 @@ func (x *StackChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StackChange.ProtoReflect.Descriptor instead.
 func (*StackChange) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StackChange) GetKind() StackObjectKind {
@@ -907,7 +1069,7 @@ type DeployStackRequest struct {
 
 func (x *DeployStackRequest) Reset() {
 	*x = DeployStackRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[8]
+	mi := &file_warren_v1_stack_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -919,7 +1081,7 @@ func (x *DeployStackRequest) String() string {
 func (*DeployStackRequest) ProtoMessage() {}
 
 func (x *DeployStackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[8]
+	mi := &file_warren_v1_stack_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -932,7 +1094,7 @@ func (x *DeployStackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeployStackRequest.ProtoReflect.Descriptor instead.
 func (*DeployStackRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DeployStackRequest) GetName() string {
@@ -1037,7 +1199,7 @@ type ValueDigest struct {
 
 func (x *ValueDigest) Reset() {
 	*x = ValueDigest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[9]
+	mi := &file_warren_v1_stack_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1049,7 +1211,7 @@ func (x *ValueDigest) String() string {
 func (*ValueDigest) ProtoMessage() {}
 
 func (x *ValueDigest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[9]
+	mi := &file_warren_v1_stack_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1062,7 +1224,7 @@ func (x *ValueDigest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueDigest.ProtoReflect.Descriptor instead.
 func (*ValueDigest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ValueDigest) GetSha256() []byte {
@@ -1100,7 +1262,7 @@ type DeployStackResponse struct {
 
 func (x *DeployStackResponse) Reset() {
 	*x = DeployStackResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[10]
+	mi := &file_warren_v1_stack_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1274,7 @@ func (x *DeployStackResponse) String() string {
 func (*DeployStackResponse) ProtoMessage() {}
 
 func (x *DeployStackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[10]
+	mi := &file_warren_v1_stack_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1287,7 @@ func (x *DeployStackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeployStackResponse.ProtoReflect.Descriptor instead.
 func (*DeployStackResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DeployStackResponse) GetStack() *Stack {
@@ -1184,7 +1346,7 @@ type UploadStackValueRequest struct {
 
 func (x *UploadStackValueRequest) Reset() {
 	*x = UploadStackValueRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[11]
+	mi := &file_warren_v1_stack_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1196,7 +1358,7 @@ func (x *UploadStackValueRequest) String() string {
 func (*UploadStackValueRequest) ProtoMessage() {}
 
 func (x *UploadStackValueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[11]
+	mi := &file_warren_v1_stack_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1209,7 +1371,7 @@ func (x *UploadStackValueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadStackValueRequest.ProtoReflect.Descriptor instead.
 func (*UploadStackValueRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UploadStackValueRequest) GetKind() SecretKind {
@@ -1245,7 +1407,7 @@ type UploadStackValueResponse struct {
 
 func (x *UploadStackValueResponse) Reset() {
 	*x = UploadStackValueResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[12]
+	mi := &file_warren_v1_stack_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1257,7 +1419,7 @@ func (x *UploadStackValueResponse) String() string {
 func (*UploadStackValueResponse) ProtoMessage() {}
 
 func (x *UploadStackValueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[12]
+	mi := &file_warren_v1_stack_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1270,7 +1432,7 @@ func (x *UploadStackValueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadStackValueResponse.ProtoReflect.Descriptor instead.
 func (*UploadStackValueResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UploadStackValueResponse) GetCopying() bool {
@@ -1300,7 +1462,7 @@ type RollBackStackRequest struct {
 
 func (x *RollBackStackRequest) Reset() {
 	*x = RollBackStackRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[13]
+	mi := &file_warren_v1_stack_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1312,7 +1474,7 @@ func (x *RollBackStackRequest) String() string {
 func (*RollBackStackRequest) ProtoMessage() {}
 
 func (x *RollBackStackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[13]
+	mi := &file_warren_v1_stack_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1325,7 +1487,7 @@ func (x *RollBackStackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollBackStackRequest.ProtoReflect.Descriptor instead.
 func (*RollBackStackRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RollBackStackRequest) GetName() string {
@@ -1362,7 +1524,7 @@ type RollBackStackResponse struct {
 
 func (x *RollBackStackResponse) Reset() {
 	*x = RollBackStackResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[14]
+	mi := &file_warren_v1_stack_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1374,7 +1536,7 @@ func (x *RollBackStackResponse) String() string {
 func (*RollBackStackResponse) ProtoMessage() {}
 
 func (x *RollBackStackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[14]
+	mi := &file_warren_v1_stack_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1387,7 +1549,7 @@ func (x *RollBackStackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollBackStackResponse.ProtoReflect.Descriptor instead.
 func (*RollBackStackResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RollBackStackResponse) GetStack() *Stack {
@@ -1435,7 +1597,7 @@ type DeleteStackRequest struct {
 
 func (x *DeleteStackRequest) Reset() {
 	*x = DeleteStackRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[15]
+	mi := &file_warren_v1_stack_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1447,7 +1609,7 @@ func (x *DeleteStackRequest) String() string {
 func (*DeleteStackRequest) ProtoMessage() {}
 
 func (x *DeleteStackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[15]
+	mi := &file_warren_v1_stack_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1460,7 +1622,7 @@ func (x *DeleteStackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStackRequest.ProtoReflect.Descriptor instead.
 func (*DeleteStackRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteStackRequest) GetName() string {
@@ -1504,7 +1666,7 @@ type DeleteStackResponse struct {
 
 func (x *DeleteStackResponse) Reset() {
 	*x = DeleteStackResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[16]
+	mi := &file_warren_v1_stack_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1516,7 +1678,7 @@ func (x *DeleteStackResponse) String() string {
 func (*DeleteStackResponse) ProtoMessage() {}
 
 func (x *DeleteStackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[16]
+	mi := &file_warren_v1_stack_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1529,7 +1691,7 @@ func (x *DeleteStackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStackResponse.ProtoReflect.Descriptor instead.
 func (*DeleteStackResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DeleteStackResponse) GetStack() *Stack {
@@ -1565,7 +1727,7 @@ type ListStacksRequest struct {
 
 func (x *ListStacksRequest) Reset() {
 	*x = ListStacksRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[17]
+	mi := &file_warren_v1_stack_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1577,7 +1739,7 @@ func (x *ListStacksRequest) String() string {
 func (*ListStacksRequest) ProtoMessage() {}
 
 func (x *ListStacksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[17]
+	mi := &file_warren_v1_stack_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1590,7 +1752,7 @@ func (x *ListStacksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStacksRequest.ProtoReflect.Descriptor instead.
 func (*ListStacksRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListStacksRequest) GetPageSize() uint32 {
@@ -1618,7 +1780,7 @@ type ListStacksResponse struct {
 
 func (x *ListStacksResponse) Reset() {
 	*x = ListStacksResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[18]
+	mi := &file_warren_v1_stack_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1630,7 +1792,7 @@ func (x *ListStacksResponse) String() string {
 func (*ListStacksResponse) ProtoMessage() {}
 
 func (x *ListStacksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[18]
+	mi := &file_warren_v1_stack_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1643,7 +1805,7 @@ func (x *ListStacksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStacksResponse.ProtoReflect.Descriptor instead.
 func (*ListStacksResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListStacksResponse) GetStacks() []*StackEntry {
@@ -1669,7 +1831,7 @@ type GetStackRequest struct {
 
 func (x *GetStackRequest) Reset() {
 	*x = GetStackRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[19]
+	mi := &file_warren_v1_stack_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1681,7 +1843,7 @@ func (x *GetStackRequest) String() string {
 func (*GetStackRequest) ProtoMessage() {}
 
 func (x *GetStackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[19]
+	mi := &file_warren_v1_stack_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1694,7 +1856,7 @@ func (x *GetStackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStackRequest.ProtoReflect.Descriptor instead.
 func (*GetStackRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{19}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetStackRequest) GetName() string {
@@ -1715,7 +1877,7 @@ type GetStackResponse struct {
 
 func (x *GetStackResponse) Reset() {
 	*x = GetStackResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[20]
+	mi := &file_warren_v1_stack_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1727,7 +1889,7 @@ func (x *GetStackResponse) String() string {
 func (*GetStackResponse) ProtoMessage() {}
 
 func (x *GetStackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[20]
+	mi := &file_warren_v1_stack_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1740,7 +1902,7 @@ func (x *GetStackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStackResponse.ProtoReflect.Descriptor instead.
 func (*GetStackResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{20}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetStackResponse) GetEntry() *StackEntry {
@@ -1766,7 +1928,7 @@ type ListStackDeploysRequest struct {
 
 func (x *ListStackDeploysRequest) Reset() {
 	*x = ListStackDeploysRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[21]
+	mi := &file_warren_v1_stack_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1778,7 +1940,7 @@ func (x *ListStackDeploysRequest) String() string {
 func (*ListStackDeploysRequest) ProtoMessage() {}
 
 func (x *ListStackDeploysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[21]
+	mi := &file_warren_v1_stack_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1791,7 +1953,7 @@ func (x *ListStackDeploysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStackDeploysRequest.ProtoReflect.Descriptor instead.
 func (*ListStackDeploysRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{21}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListStackDeploysRequest) GetName() string {
@@ -1810,7 +1972,7 @@ type ListStackDeploysResponse struct {
 
 func (x *ListStackDeploysResponse) Reset() {
 	*x = ListStackDeploysResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[22]
+	mi := &file_warren_v1_stack_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1822,7 +1984,7 @@ func (x *ListStackDeploysResponse) String() string {
 func (*ListStackDeploysResponse) ProtoMessage() {}
 
 func (x *ListStackDeploysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[22]
+	mi := &file_warren_v1_stack_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1835,7 +1997,7 @@ func (x *ListStackDeploysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStackDeploysResponse.ProtoReflect.Descriptor instead.
 func (*ListStackDeploysResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{22}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListStackDeploysResponse) GetDeploys() []*StackDeploy {
@@ -1854,7 +2016,7 @@ type WatchStackRequest struct {
 
 func (x *WatchStackRequest) Reset() {
 	*x = WatchStackRequest{}
-	mi := &file_warren_v1_stack_proto_msgTypes[23]
+	mi := &file_warren_v1_stack_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1866,7 +2028,7 @@ func (x *WatchStackRequest) String() string {
 func (*WatchStackRequest) ProtoMessage() {}
 
 func (x *WatchStackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[23]
+	mi := &file_warren_v1_stack_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1879,7 +2041,7 @@ func (x *WatchStackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchStackRequest.ProtoReflect.Descriptor instead.
 func (*WatchStackRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{23}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *WatchStackRequest) GetName() string {
@@ -1903,7 +2065,7 @@ type WatchStackResponse struct {
 
 func (x *WatchStackResponse) Reset() {
 	*x = WatchStackResponse{}
-	mi := &file_warren_v1_stack_proto_msgTypes[24]
+	mi := &file_warren_v1_stack_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1915,7 +2077,7 @@ func (x *WatchStackResponse) String() string {
 func (*WatchStackResponse) ProtoMessage() {}
 
 func (x *WatchStackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_stack_proto_msgTypes[24]
+	mi := &file_warren_v1_stack_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1928,7 +2090,7 @@ func (x *WatchStackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchStackResponse.ProtoReflect.Descriptor instead.
 func (*WatchStackResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_stack_proto_rawDescGZIP(), []int{24}
+	return file_warren_v1_stack_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *WatchStackResponse) GetServices() []*ServiceEntry {
@@ -1956,12 +2118,24 @@ var File_warren_v1_stack_proto protoreflect.FileDescriptor
 
 const file_warren_v1_stack_proto_rawDesc = "" +
 	"\n" +
-	"\x15warren/v1/stack.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x16warren/v1/change.proto\x1a\x17warren/v1/cluster.proto\x1a\x19warren/v1/condition.proto\x1a\x15warren/v1/files.proto\x1a\x16warren/v1/folder.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x15warren/v1/since.proto\x1a\x16warren/v1/volume.proto\"\x8b\x01\n" +
+	"\x15warren/v1/stack.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1bwarren/v1/backup_node.proto\x1a\x16warren/v1/change.proto\x1a\x17warren/v1/cluster.proto\x1a\x19warren/v1/condition.proto\x1a\x15warren/v1/files.proto\x1a\x16warren/v1/folder.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x15warren/v1/since.proto\x1a\x16warren/v1/volume.proto\"\xdb\x01\n" +
 	"\x05Stack\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x16\n" +
 	"\x06deploy\x18\x02 \x01(\x04R\x06deploy\x12\x1a\n" +
 	"\bremoving\x18\x03 \x01(\bR\bremoving\x12)\n" +
-	"\x10removing_volumes\x18\x04 \x01(\bR\x0fremovingVolumes\"\xc2\x05\n" +
+	"\x10removing_volumes\x18\x04 \x01(\bR\x0fremovingVolumes\x12N\n" +
+	"\arestore\x18\x05 \x01(\v2\x17.warren.v1.StackRestoreB\x1bҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\arestore\"\xd3\x01\n" +
+	"\fStackRestore\x12\x16\n" +
+	"\x02id\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x05R\x02id\x12'\n" +
+	"\vwhole_stack\x18\x02 \x01(\bB\x06ҥ\x19\x02\b\x05R\n" +
+	"wholeStack\x12$\n" +
+	"\tcommitted\x18\x03 \x01(\bB\x06ҥ\x19\x02\b\x05R\tcommitted\x12:\n" +
+	"\atargets\x18\x04 \x03(\v2\x18.warren.v1.RestoreTargetB\x06ҥ\x19\x02\b\x05R\atargets\x12 \n" +
+	"\aproblem\x18\x05 \x01(\tB\x06ҥ\x19\x02\b\x05R\aproblem\"\x83\x01\n" +
+	"\rRestoreTarget\x12\x1f\n" +
+	"\anode_id\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x05R\x06nodeId\x12/\n" +
+	"\x04data\x18\x02 \x01(\v2\x13.warren.v1.NodeDataB\x06ҥ\x19\x02\b\x05R\x04data\x12 \n" +
+	"\acreated\x18\x03 \x01(\bB\x06ҥ\x19\x02\b\x05R\acreated\"\xc2\x05\n" +
 	"\vStackDeploy\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x14\n" +
 	"\x05stack\x18\x02 \x01(\tR\x05stack\x12\x16\n" +
@@ -2006,7 +2180,7 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\"Z\n" +
 	"\vStackSecret\x121\n" +
 	"\x04spec\x18\x01 \x01(\v2\x15.warren.v1.SecretSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"\xb8\x02\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"\xfa\x02\n" +
 	"\n" +
 	"StackEntry\x12&\n" +
 	"\x05stack\x18\x01 \x01(\v2\x10.warren.v1.StackR\x05stack\x123\n" +
@@ -2015,7 +2189,8 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\tconverged\x18\x04 \x01(\rR\tconverged\x12+\n" +
 	"\x05quota\x18\x05 \x01(\v2\x15.warren.v1.StackQuotaR\x05quota\x12)\n" +
 	"\x04used\x18\x06 \x01(\v2\x15.warren.v1.StackQuotaR\x04used\x122\n" +
-	"\tcondition\x18\a \x01(\v2\x14.warren.v1.ConditionR\tcondition\"\xc5\x02\n" +
+	"\tcondition\x18\a \x01(\v2\x14.warren.v1.ConditionR\tcondition\x12@\n" +
+	"\x0elast_backup_at\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\flastBackupAt\"\xc5\x02\n" +
 	"\vStackChange\x12.\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1a.warren.v1.StackObjectKindR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12.\n" +
@@ -2155,129 +2330,136 @@ func file_warren_v1_stack_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_stack_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_warren_v1_stack_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_warren_v1_stack_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_warren_v1_stack_proto_goTypes = []any{
 	(StackObjectKind)(0),             // 0: warren.v1.StackObjectKind
 	(StackAction)(0),                 // 1: warren.v1.StackAction
 	(*Stack)(nil),                    // 2: warren.v1.Stack
-	(*StackDeploy)(nil),              // 3: warren.v1.StackDeploy
-	(*AutomaticUpdate)(nil),          // 4: warren.v1.AutomaticUpdate
-	(*DeployFailure)(nil),            // 5: warren.v1.DeployFailure
-	(*StackSpec)(nil),                // 6: warren.v1.StackSpec
-	(*StackSecret)(nil),              // 7: warren.v1.StackSecret
-	(*StackEntry)(nil),               // 8: warren.v1.StackEntry
-	(*StackChange)(nil),              // 9: warren.v1.StackChange
-	(*DeployStackRequest)(nil),       // 10: warren.v1.DeployStackRequest
-	(*ValueDigest)(nil),              // 11: warren.v1.ValueDigest
-	(*DeployStackResponse)(nil),      // 12: warren.v1.DeployStackResponse
-	(*UploadStackValueRequest)(nil),  // 13: warren.v1.UploadStackValueRequest
-	(*UploadStackValueResponse)(nil), // 14: warren.v1.UploadStackValueResponse
-	(*RollBackStackRequest)(nil),     // 15: warren.v1.RollBackStackRequest
-	(*RollBackStackResponse)(nil),    // 16: warren.v1.RollBackStackResponse
-	(*DeleteStackRequest)(nil),       // 17: warren.v1.DeleteStackRequest
-	(*DeleteStackResponse)(nil),      // 18: warren.v1.DeleteStackResponse
-	(*ListStacksRequest)(nil),        // 19: warren.v1.ListStacksRequest
-	(*ListStacksResponse)(nil),       // 20: warren.v1.ListStacksResponse
-	(*GetStackRequest)(nil),          // 21: warren.v1.GetStackRequest
-	(*GetStackResponse)(nil),         // 22: warren.v1.GetStackResponse
-	(*ListStackDeploysRequest)(nil),  // 23: warren.v1.ListStackDeploysRequest
-	(*ListStackDeploysResponse)(nil), // 24: warren.v1.ListStackDeploysResponse
-	(*WatchStackRequest)(nil),        // 25: warren.v1.WatchStackRequest
-	(*WatchStackResponse)(nil),       // 26: warren.v1.WatchStackResponse
-	nil,                              // 27: warren.v1.StackDeploy.PendingEntry
-	nil,                              // 28: warren.v1.StackDeploy.ChangesEntry
-	nil,                              // 29: warren.v1.StackSpec.ReplicasInFilesEntry
-	nil,                              // 30: warren.v1.DeployStackRequest.VersionsEntry
-	nil,                              // 31: warren.v1.DeleteStackResponse.KeptFoldersEntry
-	(*Meta)(nil),                     // 32: warren.v1.Meta
-	(*ServiceChange)(nil),            // 33: warren.v1.ServiceChange
-	(*timestamppb.Timestamp)(nil),    // 34: google.protobuf.Timestamp
-	(*ServiceSpec)(nil),              // 35: warren.v1.ServiceSpec
-	(*NetworkSpec)(nil),              // 36: warren.v1.NetworkSpec
-	(*VolumeSpec)(nil),               // 37: warren.v1.VolumeSpec
-	(*ScheduleSpec)(nil),             // 38: warren.v1.ScheduleSpec
-	(*FolderSource)(nil),             // 39: warren.v1.FolderSource
-	(*SecretSpec)(nil),               // 40: warren.v1.SecretSpec
-	(*ServiceEntry)(nil),             // 41: warren.v1.ServiceEntry
-	(*StackQuota)(nil),               // 42: warren.v1.StackQuota
-	(*Condition)(nil),                // 43: warren.v1.Condition
-	(*RolloutOverrides)(nil),         // 44: warren.v1.RolloutOverrides
-	(*FilesDigest)(nil),              // 45: warren.v1.FilesDigest
-	(*FolderPlan)(nil),               // 46: warren.v1.FolderPlan
-	(*FilesPlan)(nil),                // 47: warren.v1.FilesPlan
-	(SecretKind)(0),                  // 48: warren.v1.SecretKind
-	(*VolumeFolder)(nil),             // 49: warren.v1.VolumeFolder
+	(*StackRestore)(nil),             // 3: warren.v1.StackRestore
+	(*RestoreTarget)(nil),            // 4: warren.v1.RestoreTarget
+	(*StackDeploy)(nil),              // 5: warren.v1.StackDeploy
+	(*AutomaticUpdate)(nil),          // 6: warren.v1.AutomaticUpdate
+	(*DeployFailure)(nil),            // 7: warren.v1.DeployFailure
+	(*StackSpec)(nil),                // 8: warren.v1.StackSpec
+	(*StackSecret)(nil),              // 9: warren.v1.StackSecret
+	(*StackEntry)(nil),               // 10: warren.v1.StackEntry
+	(*StackChange)(nil),              // 11: warren.v1.StackChange
+	(*DeployStackRequest)(nil),       // 12: warren.v1.DeployStackRequest
+	(*ValueDigest)(nil),              // 13: warren.v1.ValueDigest
+	(*DeployStackResponse)(nil),      // 14: warren.v1.DeployStackResponse
+	(*UploadStackValueRequest)(nil),  // 15: warren.v1.UploadStackValueRequest
+	(*UploadStackValueResponse)(nil), // 16: warren.v1.UploadStackValueResponse
+	(*RollBackStackRequest)(nil),     // 17: warren.v1.RollBackStackRequest
+	(*RollBackStackResponse)(nil),    // 18: warren.v1.RollBackStackResponse
+	(*DeleteStackRequest)(nil),       // 19: warren.v1.DeleteStackRequest
+	(*DeleteStackResponse)(nil),      // 20: warren.v1.DeleteStackResponse
+	(*ListStacksRequest)(nil),        // 21: warren.v1.ListStacksRequest
+	(*ListStacksResponse)(nil),       // 22: warren.v1.ListStacksResponse
+	(*GetStackRequest)(nil),          // 23: warren.v1.GetStackRequest
+	(*GetStackResponse)(nil),         // 24: warren.v1.GetStackResponse
+	(*ListStackDeploysRequest)(nil),  // 25: warren.v1.ListStackDeploysRequest
+	(*ListStackDeploysResponse)(nil), // 26: warren.v1.ListStackDeploysResponse
+	(*WatchStackRequest)(nil),        // 27: warren.v1.WatchStackRequest
+	(*WatchStackResponse)(nil),       // 28: warren.v1.WatchStackResponse
+	nil,                              // 29: warren.v1.StackDeploy.PendingEntry
+	nil,                              // 30: warren.v1.StackDeploy.ChangesEntry
+	nil,                              // 31: warren.v1.StackSpec.ReplicasInFilesEntry
+	nil,                              // 32: warren.v1.DeployStackRequest.VersionsEntry
+	nil,                              // 33: warren.v1.DeleteStackResponse.KeptFoldersEntry
+	(*Meta)(nil),                     // 34: warren.v1.Meta
+	(*NodeData)(nil),                 // 35: warren.v1.NodeData
+	(*ServiceChange)(nil),            // 36: warren.v1.ServiceChange
+	(*timestamppb.Timestamp)(nil),    // 37: google.protobuf.Timestamp
+	(*ServiceSpec)(nil),              // 38: warren.v1.ServiceSpec
+	(*NetworkSpec)(nil),              // 39: warren.v1.NetworkSpec
+	(*VolumeSpec)(nil),               // 40: warren.v1.VolumeSpec
+	(*ScheduleSpec)(nil),             // 41: warren.v1.ScheduleSpec
+	(*FolderSource)(nil),             // 42: warren.v1.FolderSource
+	(*SecretSpec)(nil),               // 43: warren.v1.SecretSpec
+	(*ServiceEntry)(nil),             // 44: warren.v1.ServiceEntry
+	(*StackQuota)(nil),               // 45: warren.v1.StackQuota
+	(*Condition)(nil),                // 46: warren.v1.Condition
+	(*RolloutOverrides)(nil),         // 47: warren.v1.RolloutOverrides
+	(*FilesDigest)(nil),              // 48: warren.v1.FilesDigest
+	(*FolderPlan)(nil),               // 49: warren.v1.FolderPlan
+	(*FilesPlan)(nil),                // 50: warren.v1.FilesPlan
+	(SecretKind)(0),                  // 51: warren.v1.SecretKind
+	(*VolumeFolder)(nil),             // 52: warren.v1.VolumeFolder
 }
 var file_warren_v1_stack_proto_depIdxs = []int32{
-	32, // 0: warren.v1.Stack.meta:type_name -> warren.v1.Meta
-	32, // 1: warren.v1.StackDeploy.meta:type_name -> warren.v1.Meta
-	6,  // 2: warren.v1.StackDeploy.spec:type_name -> warren.v1.StackSpec
-	27, // 3: warren.v1.StackDeploy.pending:type_name -> warren.v1.StackDeploy.PendingEntry
-	5,  // 4: warren.v1.StackDeploy.failures:type_name -> warren.v1.DeployFailure
-	5,  // 5: warren.v1.StackDeploy.earlier_failures:type_name -> warren.v1.DeployFailure
-	28, // 6: warren.v1.StackDeploy.changes:type_name -> warren.v1.StackDeploy.ChangesEntry
-	4,  // 7: warren.v1.StackDeploy.automatic_updates:type_name -> warren.v1.AutomaticUpdate
-	33, // 8: warren.v1.AutomaticUpdate.change:type_name -> warren.v1.ServiceChange
-	34, // 9: warren.v1.DeployFailure.at:type_name -> google.protobuf.Timestamp
-	35, // 10: warren.v1.StackSpec.services:type_name -> warren.v1.ServiceSpec
-	36, // 11: warren.v1.StackSpec.networks:type_name -> warren.v1.NetworkSpec
-	37, // 12: warren.v1.StackSpec.volumes:type_name -> warren.v1.VolumeSpec
-	7,  // 13: warren.v1.StackSpec.secrets:type_name -> warren.v1.StackSecret
-	38, // 14: warren.v1.StackSpec.schedules:type_name -> warren.v1.ScheduleSpec
-	29, // 15: warren.v1.StackSpec.replicas_in_files:type_name -> warren.v1.StackSpec.ReplicasInFilesEntry
-	39, // 16: warren.v1.StackSpec.folders:type_name -> warren.v1.FolderSource
-	40, // 17: warren.v1.StackSecret.spec:type_name -> warren.v1.SecretSpec
-	2,  // 18: warren.v1.StackEntry.stack:type_name -> warren.v1.Stack
-	41, // 19: warren.v1.StackEntry.services:type_name -> warren.v1.ServiceEntry
-	42, // 20: warren.v1.StackEntry.quota:type_name -> warren.v1.StackQuota
-	42, // 21: warren.v1.StackEntry.used:type_name -> warren.v1.StackQuota
-	43, // 22: warren.v1.StackEntry.condition:type_name -> warren.v1.Condition
-	0,  // 23: warren.v1.StackChange.kind:type_name -> warren.v1.StackObjectKind
-	1,  // 24: warren.v1.StackChange.action:type_name -> warren.v1.StackAction
-	35, // 25: warren.v1.StackChange.before:type_name -> warren.v1.ServiceSpec
-	35, // 26: warren.v1.StackChange.after:type_name -> warren.v1.ServiceSpec
-	6,  // 27: warren.v1.DeployStackRequest.spec:type_name -> warren.v1.StackSpec
-	11, // 28: warren.v1.DeployStackRequest.value_digests:type_name -> warren.v1.ValueDigest
-	30, // 29: warren.v1.DeployStackRequest.versions:type_name -> warren.v1.DeployStackRequest.VersionsEntry
-	44, // 30: warren.v1.DeployStackRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	45, // 31: warren.v1.DeployStackRequest.files:type_name -> warren.v1.FilesDigest
-	2,  // 32: warren.v1.DeployStackResponse.stack:type_name -> warren.v1.Stack
-	9,  // 33: warren.v1.DeployStackResponse.changes:type_name -> warren.v1.StackChange
-	46, // 34: warren.v1.DeployStackResponse.folders:type_name -> warren.v1.FolderPlan
-	47, // 35: warren.v1.DeployStackResponse.files:type_name -> warren.v1.FilesPlan
-	48, // 36: warren.v1.UploadStackValueRequest.kind:type_name -> warren.v1.SecretKind
-	2,  // 37: warren.v1.RollBackStackResponse.stack:type_name -> warren.v1.Stack
-	9,  // 38: warren.v1.RollBackStackResponse.changes:type_name -> warren.v1.StackChange
-	46, // 39: warren.v1.RollBackStackResponse.folders:type_name -> warren.v1.FolderPlan
-	2,  // 40: warren.v1.DeleteStackResponse.stack:type_name -> warren.v1.Stack
-	31, // 41: warren.v1.DeleteStackResponse.kept_folders:type_name -> warren.v1.DeleteStackResponse.KeptFoldersEntry
-	8,  // 42: warren.v1.ListStacksResponse.stacks:type_name -> warren.v1.StackEntry
-	8,  // 43: warren.v1.GetStackResponse.entry:type_name -> warren.v1.StackEntry
-	3,  // 44: warren.v1.GetStackResponse.deploy:type_name -> warren.v1.StackDeploy
-	3,  // 45: warren.v1.ListStackDeploysResponse.deploys:type_name -> warren.v1.StackDeploy
-	41, // 46: warren.v1.WatchStackResponse.services:type_name -> warren.v1.ServiceEntry
-	49, // 47: warren.v1.DeleteStackResponse.KeptFoldersEntry.value:type_name -> warren.v1.VolumeFolder
-	10, // 48: warren.v1.StackService.DeployStack:input_type -> warren.v1.DeployStackRequest
-	13, // 49: warren.v1.StackService.UploadStackValue:input_type -> warren.v1.UploadStackValueRequest
-	15, // 50: warren.v1.StackService.RollBackStack:input_type -> warren.v1.RollBackStackRequest
-	17, // 51: warren.v1.StackService.DeleteStack:input_type -> warren.v1.DeleteStackRequest
-	19, // 52: warren.v1.StackService.ListStacks:input_type -> warren.v1.ListStacksRequest
-	21, // 53: warren.v1.StackService.GetStack:input_type -> warren.v1.GetStackRequest
-	23, // 54: warren.v1.StackService.ListStackDeploys:input_type -> warren.v1.ListStackDeploysRequest
-	25, // 55: warren.v1.StackService.WatchStack:input_type -> warren.v1.WatchStackRequest
-	12, // 56: warren.v1.StackService.DeployStack:output_type -> warren.v1.DeployStackResponse
-	14, // 57: warren.v1.StackService.UploadStackValue:output_type -> warren.v1.UploadStackValueResponse
-	16, // 58: warren.v1.StackService.RollBackStack:output_type -> warren.v1.RollBackStackResponse
-	18, // 59: warren.v1.StackService.DeleteStack:output_type -> warren.v1.DeleteStackResponse
-	20, // 60: warren.v1.StackService.ListStacks:output_type -> warren.v1.ListStacksResponse
-	22, // 61: warren.v1.StackService.GetStack:output_type -> warren.v1.GetStackResponse
-	24, // 62: warren.v1.StackService.ListStackDeploys:output_type -> warren.v1.ListStackDeploysResponse
-	26, // 63: warren.v1.StackService.WatchStack:output_type -> warren.v1.WatchStackResponse
-	56, // [56:64] is the sub-list for method output_type
-	48, // [48:56] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	34, // 0: warren.v1.Stack.meta:type_name -> warren.v1.Meta
+	3,  // 1: warren.v1.Stack.restore:type_name -> warren.v1.StackRestore
+	4,  // 2: warren.v1.StackRestore.targets:type_name -> warren.v1.RestoreTarget
+	35, // 3: warren.v1.RestoreTarget.data:type_name -> warren.v1.NodeData
+	34, // 4: warren.v1.StackDeploy.meta:type_name -> warren.v1.Meta
+	8,  // 5: warren.v1.StackDeploy.spec:type_name -> warren.v1.StackSpec
+	29, // 6: warren.v1.StackDeploy.pending:type_name -> warren.v1.StackDeploy.PendingEntry
+	7,  // 7: warren.v1.StackDeploy.failures:type_name -> warren.v1.DeployFailure
+	7,  // 8: warren.v1.StackDeploy.earlier_failures:type_name -> warren.v1.DeployFailure
+	30, // 9: warren.v1.StackDeploy.changes:type_name -> warren.v1.StackDeploy.ChangesEntry
+	6,  // 10: warren.v1.StackDeploy.automatic_updates:type_name -> warren.v1.AutomaticUpdate
+	36, // 11: warren.v1.AutomaticUpdate.change:type_name -> warren.v1.ServiceChange
+	37, // 12: warren.v1.DeployFailure.at:type_name -> google.protobuf.Timestamp
+	38, // 13: warren.v1.StackSpec.services:type_name -> warren.v1.ServiceSpec
+	39, // 14: warren.v1.StackSpec.networks:type_name -> warren.v1.NetworkSpec
+	40, // 15: warren.v1.StackSpec.volumes:type_name -> warren.v1.VolumeSpec
+	9,  // 16: warren.v1.StackSpec.secrets:type_name -> warren.v1.StackSecret
+	41, // 17: warren.v1.StackSpec.schedules:type_name -> warren.v1.ScheduleSpec
+	31, // 18: warren.v1.StackSpec.replicas_in_files:type_name -> warren.v1.StackSpec.ReplicasInFilesEntry
+	42, // 19: warren.v1.StackSpec.folders:type_name -> warren.v1.FolderSource
+	43, // 20: warren.v1.StackSecret.spec:type_name -> warren.v1.SecretSpec
+	2,  // 21: warren.v1.StackEntry.stack:type_name -> warren.v1.Stack
+	44, // 22: warren.v1.StackEntry.services:type_name -> warren.v1.ServiceEntry
+	45, // 23: warren.v1.StackEntry.quota:type_name -> warren.v1.StackQuota
+	45, // 24: warren.v1.StackEntry.used:type_name -> warren.v1.StackQuota
+	46, // 25: warren.v1.StackEntry.condition:type_name -> warren.v1.Condition
+	37, // 26: warren.v1.StackEntry.last_backup_at:type_name -> google.protobuf.Timestamp
+	0,  // 27: warren.v1.StackChange.kind:type_name -> warren.v1.StackObjectKind
+	1,  // 28: warren.v1.StackChange.action:type_name -> warren.v1.StackAction
+	38, // 29: warren.v1.StackChange.before:type_name -> warren.v1.ServiceSpec
+	38, // 30: warren.v1.StackChange.after:type_name -> warren.v1.ServiceSpec
+	8,  // 31: warren.v1.DeployStackRequest.spec:type_name -> warren.v1.StackSpec
+	13, // 32: warren.v1.DeployStackRequest.value_digests:type_name -> warren.v1.ValueDigest
+	32, // 33: warren.v1.DeployStackRequest.versions:type_name -> warren.v1.DeployStackRequest.VersionsEntry
+	47, // 34: warren.v1.DeployStackRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	48, // 35: warren.v1.DeployStackRequest.files:type_name -> warren.v1.FilesDigest
+	2,  // 36: warren.v1.DeployStackResponse.stack:type_name -> warren.v1.Stack
+	11, // 37: warren.v1.DeployStackResponse.changes:type_name -> warren.v1.StackChange
+	49, // 38: warren.v1.DeployStackResponse.folders:type_name -> warren.v1.FolderPlan
+	50, // 39: warren.v1.DeployStackResponse.files:type_name -> warren.v1.FilesPlan
+	51, // 40: warren.v1.UploadStackValueRequest.kind:type_name -> warren.v1.SecretKind
+	2,  // 41: warren.v1.RollBackStackResponse.stack:type_name -> warren.v1.Stack
+	11, // 42: warren.v1.RollBackStackResponse.changes:type_name -> warren.v1.StackChange
+	49, // 43: warren.v1.RollBackStackResponse.folders:type_name -> warren.v1.FolderPlan
+	2,  // 44: warren.v1.DeleteStackResponse.stack:type_name -> warren.v1.Stack
+	33, // 45: warren.v1.DeleteStackResponse.kept_folders:type_name -> warren.v1.DeleteStackResponse.KeptFoldersEntry
+	10, // 46: warren.v1.ListStacksResponse.stacks:type_name -> warren.v1.StackEntry
+	10, // 47: warren.v1.GetStackResponse.entry:type_name -> warren.v1.StackEntry
+	5,  // 48: warren.v1.GetStackResponse.deploy:type_name -> warren.v1.StackDeploy
+	5,  // 49: warren.v1.ListStackDeploysResponse.deploys:type_name -> warren.v1.StackDeploy
+	44, // 50: warren.v1.WatchStackResponse.services:type_name -> warren.v1.ServiceEntry
+	52, // 51: warren.v1.DeleteStackResponse.KeptFoldersEntry.value:type_name -> warren.v1.VolumeFolder
+	12, // 52: warren.v1.StackService.DeployStack:input_type -> warren.v1.DeployStackRequest
+	15, // 53: warren.v1.StackService.UploadStackValue:input_type -> warren.v1.UploadStackValueRequest
+	17, // 54: warren.v1.StackService.RollBackStack:input_type -> warren.v1.RollBackStackRequest
+	19, // 55: warren.v1.StackService.DeleteStack:input_type -> warren.v1.DeleteStackRequest
+	21, // 56: warren.v1.StackService.ListStacks:input_type -> warren.v1.ListStacksRequest
+	23, // 57: warren.v1.StackService.GetStack:input_type -> warren.v1.GetStackRequest
+	25, // 58: warren.v1.StackService.ListStackDeploys:input_type -> warren.v1.ListStackDeploysRequest
+	27, // 59: warren.v1.StackService.WatchStack:input_type -> warren.v1.WatchStackRequest
+	14, // 60: warren.v1.StackService.DeployStack:output_type -> warren.v1.DeployStackResponse
+	16, // 61: warren.v1.StackService.UploadStackValue:output_type -> warren.v1.UploadStackValueResponse
+	18, // 62: warren.v1.StackService.RollBackStack:output_type -> warren.v1.RollBackStackResponse
+	20, // 63: warren.v1.StackService.DeleteStack:output_type -> warren.v1.DeleteStackResponse
+	22, // 64: warren.v1.StackService.ListStacks:output_type -> warren.v1.ListStacksResponse
+	24, // 65: warren.v1.StackService.GetStack:output_type -> warren.v1.GetStackResponse
+	26, // 66: warren.v1.StackService.ListStackDeploys:output_type -> warren.v1.ListStackDeploysResponse
+	28, // 67: warren.v1.StackService.WatchStack:output_type -> warren.v1.WatchStackResponse
+	60, // [60:68] is the sub-list for method output_type
+	52, // [52:60] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_stack_proto_init() }
@@ -2286,6 +2468,7 @@ func file_warren_v1_stack_proto_init() {
 		return
 	}
 	file_warren_v1_access_proto_init()
+	file_warren_v1_backup_node_proto_init()
 	file_warren_v1_change_proto_init()
 	file_warren_v1_cluster_proto_init()
 	file_warren_v1_condition_proto_init()
@@ -2304,7 +2487,7 @@ func file_warren_v1_stack_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_stack_proto_rawDesc), len(file_warren_v1_stack_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   30,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -812,7 +812,9 @@ type VolumeEntry struct {
 	// The newest backup that a schedule has written, and that RestoreLatestBackup would restore.
 	LastBackup *VolumeBackup `protobuf:"bytes,5,opt,name=last_backup,json=lastBackup,proto3" json:"last_backup,omitempty"`
 	// Set for a mirrored volume, and during the conversion into one. `copies` has only plain copies.
-	Mirror        *MirrorEntry `protobuf:"bytes,6,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	Mirror *MirrorEntry `protobuf:"bytes,6,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	// The time of the last backup of a stack, if this backup contains the volume.
+	StackBackupAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=stack_backup_at,json=stackBackupAt,proto3" json:"stack_backup_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -885,6 +887,13 @@ func (x *VolumeEntry) GetLastBackup() *VolumeBackup {
 func (x *VolumeEntry) GetMirror() *MirrorEntry {
 	if x != nil {
 		return x.Mirror
+	}
+	return nil
+}
+
+func (x *VolumeEntry) GetStackBackupAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StackBackupAt
 	}
 	return nil
 }
@@ -2838,7 +2847,7 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\n" +
 	"VolumeHold\x128\n" +
 	"\toperation\x18\x01 \x01(\x0e2\x1a.warren.v1.VolumeOperationR\toperation\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"\xa6\x02\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\xea\x02\n" +
 	"\vVolumeEntry\x12)\n" +
 	"\x06volume\x18\x01 \x01(\v2\x11.warren.v1.VolumeR\x06volume\x122\n" +
 	"\x06copies\x18\x02 \x03(\v2\x1a.warren.v1.VolumeCopyEntryR\x06copies\x12\x1a\n" +
@@ -2846,7 +2855,8 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\x128\n" +
 	"\vlast_backup\x18\x05 \x01(\v2\x17.warren.v1.VolumeBackupR\n" +
 	"lastBackup\x12.\n" +
-	"\x06mirror\x18\x06 \x01(\v2\x16.warren.v1.MirrorEntryR\x06mirror\"\xb5\x01\n" +
+	"\x06mirror\x18\x06 \x01(\v2\x16.warren.v1.MirrorEntryR\x06mirror\x12B\n" +
+	"\x0fstack_backup_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\rstackBackupAt\"\xb5\x01\n" +
 	"\fVolumeBackup\x12\x1a\n" +
 	"\bschedule\x18\x01 \x01(\tR\bschedule\x12\x10\n" +
 	"\x03run\x18\x02 \x01(\x04R\x03run\x12*\n" +
@@ -3147,63 +3157,64 @@ var file_warren_v1_volume_proto_depIdxs = []int32{
 	50, // 20: warren.v1.VolumeEntry.condition:type_name -> warren.v1.Condition
 	10, // 21: warren.v1.VolumeEntry.last_backup:type_name -> warren.v1.VolumeBackup
 	7,  // 22: warren.v1.VolumeEntry.mirror:type_name -> warren.v1.MirrorEntry
-	47, // 23: warren.v1.VolumeBackup.at:type_name -> google.protobuf.Timestamp
-	5,  // 24: warren.v1.VolumeCopyEntry.copy:type_name -> warren.v1.VolumeCopy
-	4,  // 25: warren.v1.CreateVolumeRequest.spec:type_name -> warren.v1.VolumeSpec
-	3,  // 26: warren.v1.CreateVolumeResponse.volume:type_name -> warren.v1.Volume
-	9,  // 27: warren.v1.ListVolumesResponse.volumes:type_name -> warren.v1.VolumeEntry
-	9,  // 28: warren.v1.ListVolumesResponse.unknown:type_name -> warren.v1.VolumeEntry
-	3,  // 29: warren.v1.AdoptVolumeResponse.volume:type_name -> warren.v1.Volume
-	9,  // 30: warren.v1.GetVolumeResponse.entry:type_name -> warren.v1.VolumeEntry
-	3,  // 31: warren.v1.DeleteVolumeResponse.volume:type_name -> warren.v1.Volume
-	42, // 32: warren.v1.PruneVolumesRequest.labels:type_name -> warren.v1.PruneVolumesRequest.LabelsEntry
-	9,  // 33: warren.v1.PruneVolumesResponse.volumes:type_name -> warren.v1.VolumeEntry
-	43, // 34: warren.v1.PruneVolumesResponse.kept_folders:type_name -> warren.v1.PruneVolumesResponse.KeptFoldersEntry
-	1,  // 35: warren.v1.BackUpVolumeResponse.consistency:type_name -> warren.v1.BackupConsistency
-	27, // 36: warren.v1.RestoreVolumeRequest.start:type_name -> warren.v1.RestoreVolumeStart
-	27, // 37: warren.v1.RestoreLatestBackupRequest.start:type_name -> warren.v1.RestoreVolumeStart
-	10, // 38: warren.v1.RestoreLatestBackupResponse.backup:type_name -> warren.v1.VolumeBackup
-	28, // 39: warren.v1.RestoreLatestBackupResponse.result:type_name -> warren.v1.RestoreVolumeResponse
-	2,  // 40: warren.v1.MoveVolumeResponse.phase:type_name -> warren.v1.MovePhase
-	51, // 41: warren.v1.MoveVolumeResponse.downtime:type_name -> google.protobuf.Duration
-	47, // 42: warren.v1.MoveVolumeResponse.stopped_at:type_name -> google.protobuf.Timestamp
-	2,  // 43: warren.v1.MirrorVolumeResponse.phase:type_name -> warren.v1.MovePhase
-	51, // 44: warren.v1.MirrorVolumeResponse.downtime:type_name -> google.protobuf.Duration
-	47, // 45: warren.v1.MirrorVolumeResponse.stopped_at:type_name -> google.protobuf.Timestamp
-	47, // 46: warren.v1.AcceptVolumeCopyResponse.lost_since:type_name -> google.protobuf.Timestamp
-	47, // 47: warren.v1.Mirror.CurrentUntilEntry.value:type_name -> google.protobuf.Timestamp
-	45, // 48: warren.v1.PruneVolumesResponse.KeptFoldersEntry.value:type_name -> warren.v1.VolumeFolder
-	12, // 49: warren.v1.VolumeService.CreateVolume:input_type -> warren.v1.CreateVolumeRequest
-	14, // 50: warren.v1.VolumeService.ListVolumes:input_type -> warren.v1.ListVolumesRequest
-	18, // 51: warren.v1.VolumeService.GetVolume:input_type -> warren.v1.GetVolumeRequest
-	16, // 52: warren.v1.VolumeService.AdoptVolume:input_type -> warren.v1.AdoptVolumeRequest
-	20, // 53: warren.v1.VolumeService.DeleteVolume:input_type -> warren.v1.DeleteVolumeRequest
-	22, // 54: warren.v1.VolumeService.PruneVolumes:input_type -> warren.v1.PruneVolumesRequest
-	24, // 55: warren.v1.VolumeService.BackUpVolume:input_type -> warren.v1.BackUpVolumeRequest
-	26, // 56: warren.v1.VolumeService.RestoreVolume:input_type -> warren.v1.RestoreVolumeRequest
-	29, // 57: warren.v1.VolumeService.RestoreLatestBackup:input_type -> warren.v1.RestoreLatestBackupRequest
-	31, // 58: warren.v1.VolumeService.ReadBackupFile:input_type -> warren.v1.ReadBackupFileRequest
-	33, // 59: warren.v1.VolumeService.MoveVolume:input_type -> warren.v1.MoveVolumeRequest
-	35, // 60: warren.v1.VolumeService.MirrorVolume:input_type -> warren.v1.MirrorVolumeRequest
-	37, // 61: warren.v1.VolumeService.AcceptVolumeCopy:input_type -> warren.v1.AcceptVolumeCopyRequest
-	13, // 62: warren.v1.VolumeService.CreateVolume:output_type -> warren.v1.CreateVolumeResponse
-	15, // 63: warren.v1.VolumeService.ListVolumes:output_type -> warren.v1.ListVolumesResponse
-	19, // 64: warren.v1.VolumeService.GetVolume:output_type -> warren.v1.GetVolumeResponse
-	17, // 65: warren.v1.VolumeService.AdoptVolume:output_type -> warren.v1.AdoptVolumeResponse
-	21, // 66: warren.v1.VolumeService.DeleteVolume:output_type -> warren.v1.DeleteVolumeResponse
-	23, // 67: warren.v1.VolumeService.PruneVolumes:output_type -> warren.v1.PruneVolumesResponse
-	25, // 68: warren.v1.VolumeService.BackUpVolume:output_type -> warren.v1.BackUpVolumeResponse
-	28, // 69: warren.v1.VolumeService.RestoreVolume:output_type -> warren.v1.RestoreVolumeResponse
-	30, // 70: warren.v1.VolumeService.RestoreLatestBackup:output_type -> warren.v1.RestoreLatestBackupResponse
-	32, // 71: warren.v1.VolumeService.ReadBackupFile:output_type -> warren.v1.ReadBackupFileResponse
-	34, // 72: warren.v1.VolumeService.MoveVolume:output_type -> warren.v1.MoveVolumeResponse
-	36, // 73: warren.v1.VolumeService.MirrorVolume:output_type -> warren.v1.MirrorVolumeResponse
-	38, // 74: warren.v1.VolumeService.AcceptVolumeCopy:output_type -> warren.v1.AcceptVolumeCopyResponse
-	62, // [62:75] is the sub-list for method output_type
-	49, // [49:62] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	47, // 23: warren.v1.VolumeEntry.stack_backup_at:type_name -> google.protobuf.Timestamp
+	47, // 24: warren.v1.VolumeBackup.at:type_name -> google.protobuf.Timestamp
+	5,  // 25: warren.v1.VolumeCopyEntry.copy:type_name -> warren.v1.VolumeCopy
+	4,  // 26: warren.v1.CreateVolumeRequest.spec:type_name -> warren.v1.VolumeSpec
+	3,  // 27: warren.v1.CreateVolumeResponse.volume:type_name -> warren.v1.Volume
+	9,  // 28: warren.v1.ListVolumesResponse.volumes:type_name -> warren.v1.VolumeEntry
+	9,  // 29: warren.v1.ListVolumesResponse.unknown:type_name -> warren.v1.VolumeEntry
+	3,  // 30: warren.v1.AdoptVolumeResponse.volume:type_name -> warren.v1.Volume
+	9,  // 31: warren.v1.GetVolumeResponse.entry:type_name -> warren.v1.VolumeEntry
+	3,  // 32: warren.v1.DeleteVolumeResponse.volume:type_name -> warren.v1.Volume
+	42, // 33: warren.v1.PruneVolumesRequest.labels:type_name -> warren.v1.PruneVolumesRequest.LabelsEntry
+	9,  // 34: warren.v1.PruneVolumesResponse.volumes:type_name -> warren.v1.VolumeEntry
+	43, // 35: warren.v1.PruneVolumesResponse.kept_folders:type_name -> warren.v1.PruneVolumesResponse.KeptFoldersEntry
+	1,  // 36: warren.v1.BackUpVolumeResponse.consistency:type_name -> warren.v1.BackupConsistency
+	27, // 37: warren.v1.RestoreVolumeRequest.start:type_name -> warren.v1.RestoreVolumeStart
+	27, // 38: warren.v1.RestoreLatestBackupRequest.start:type_name -> warren.v1.RestoreVolumeStart
+	10, // 39: warren.v1.RestoreLatestBackupResponse.backup:type_name -> warren.v1.VolumeBackup
+	28, // 40: warren.v1.RestoreLatestBackupResponse.result:type_name -> warren.v1.RestoreVolumeResponse
+	2,  // 41: warren.v1.MoveVolumeResponse.phase:type_name -> warren.v1.MovePhase
+	51, // 42: warren.v1.MoveVolumeResponse.downtime:type_name -> google.protobuf.Duration
+	47, // 43: warren.v1.MoveVolumeResponse.stopped_at:type_name -> google.protobuf.Timestamp
+	2,  // 44: warren.v1.MirrorVolumeResponse.phase:type_name -> warren.v1.MovePhase
+	51, // 45: warren.v1.MirrorVolumeResponse.downtime:type_name -> google.protobuf.Duration
+	47, // 46: warren.v1.MirrorVolumeResponse.stopped_at:type_name -> google.protobuf.Timestamp
+	47, // 47: warren.v1.AcceptVolumeCopyResponse.lost_since:type_name -> google.protobuf.Timestamp
+	47, // 48: warren.v1.Mirror.CurrentUntilEntry.value:type_name -> google.protobuf.Timestamp
+	45, // 49: warren.v1.PruneVolumesResponse.KeptFoldersEntry.value:type_name -> warren.v1.VolumeFolder
+	12, // 50: warren.v1.VolumeService.CreateVolume:input_type -> warren.v1.CreateVolumeRequest
+	14, // 51: warren.v1.VolumeService.ListVolumes:input_type -> warren.v1.ListVolumesRequest
+	18, // 52: warren.v1.VolumeService.GetVolume:input_type -> warren.v1.GetVolumeRequest
+	16, // 53: warren.v1.VolumeService.AdoptVolume:input_type -> warren.v1.AdoptVolumeRequest
+	20, // 54: warren.v1.VolumeService.DeleteVolume:input_type -> warren.v1.DeleteVolumeRequest
+	22, // 55: warren.v1.VolumeService.PruneVolumes:input_type -> warren.v1.PruneVolumesRequest
+	24, // 56: warren.v1.VolumeService.BackUpVolume:input_type -> warren.v1.BackUpVolumeRequest
+	26, // 57: warren.v1.VolumeService.RestoreVolume:input_type -> warren.v1.RestoreVolumeRequest
+	29, // 58: warren.v1.VolumeService.RestoreLatestBackup:input_type -> warren.v1.RestoreLatestBackupRequest
+	31, // 59: warren.v1.VolumeService.ReadBackupFile:input_type -> warren.v1.ReadBackupFileRequest
+	33, // 60: warren.v1.VolumeService.MoveVolume:input_type -> warren.v1.MoveVolumeRequest
+	35, // 61: warren.v1.VolumeService.MirrorVolume:input_type -> warren.v1.MirrorVolumeRequest
+	37, // 62: warren.v1.VolumeService.AcceptVolumeCopy:input_type -> warren.v1.AcceptVolumeCopyRequest
+	13, // 63: warren.v1.VolumeService.CreateVolume:output_type -> warren.v1.CreateVolumeResponse
+	15, // 64: warren.v1.VolumeService.ListVolumes:output_type -> warren.v1.ListVolumesResponse
+	19, // 65: warren.v1.VolumeService.GetVolume:output_type -> warren.v1.GetVolumeResponse
+	17, // 66: warren.v1.VolumeService.AdoptVolume:output_type -> warren.v1.AdoptVolumeResponse
+	21, // 67: warren.v1.VolumeService.DeleteVolume:output_type -> warren.v1.DeleteVolumeResponse
+	23, // 68: warren.v1.VolumeService.PruneVolumes:output_type -> warren.v1.PruneVolumesResponse
+	25, // 69: warren.v1.VolumeService.BackUpVolume:output_type -> warren.v1.BackUpVolumeResponse
+	28, // 70: warren.v1.VolumeService.RestoreVolume:output_type -> warren.v1.RestoreVolumeResponse
+	30, // 71: warren.v1.VolumeService.RestoreLatestBackup:output_type -> warren.v1.RestoreLatestBackupResponse
+	32, // 72: warren.v1.VolumeService.ReadBackupFile:output_type -> warren.v1.ReadBackupFileResponse
+	34, // 73: warren.v1.VolumeService.MoveVolume:output_type -> warren.v1.MoveVolumeResponse
+	36, // 74: warren.v1.VolumeService.MirrorVolume:output_type -> warren.v1.MirrorVolumeResponse
+	38, // 75: warren.v1.VolumeService.AcceptVolumeCopy:output_type -> warren.v1.AcceptVolumeCopyResponse
+	63, // [63:76] is the sub-list for method output_type
+	50, // [50:63] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_volume_proto_init() }

@@ -7,6 +7,7 @@
 package statev1
 
 import (
+	v1 "github.com/cuemby/warren/proto/warren/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
@@ -111,11 +112,234 @@ func (x *BackupHeader) GetClusterKey() []byte {
 	return nil
 }
 
+// What the backup of a stack contains besides its data. It is stored as JSON, and is no part of the state.
+type StackContent struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The services and schedules as they were, and the stack's own networks, volumes, secrets and configs.
+	Spec *v1.StackSpec `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
+	// The values of spec.secrets: the current versions, and older ones that were in use, oldest first.
+	Values []*SavedValue `protobuf:"bytes,2,rep,name=values,proto3" json:"values,omitempty"`
+	// By the names of the services.
+	Revisions map[string]*SavedRevision `protobuf:"bytes,3,rep,name=revisions,proto3" json:"revisions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Folders   []*v1.Folder              `protobuf:"bytes,4,rep,name=folders,proto3" json:"folders,omitempty"`
+	// The schedule that has written the backup.
+	Schedule      *v1.ScheduleSpec `protobuf:"bytes,5,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StackContent) Reset() {
+	*x = StackContent{}
+	mi := &file_warren_state_v1_backup_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StackContent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StackContent) ProtoMessage() {}
+
+func (x *StackContent) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_state_v1_backup_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StackContent.ProtoReflect.Descriptor instead.
+func (*StackContent) Descriptor() ([]byte, []int) {
+	return file_warren_state_v1_backup_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *StackContent) GetSpec() *v1.StackSpec {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+func (x *StackContent) GetValues() []*SavedValue {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *StackContent) GetRevisions() map[string]*SavedRevision {
+	if x != nil {
+		return x.Revisions
+	}
+	return nil
+}
+
+func (x *StackContent) GetFolders() []*v1.Folder {
+	if x != nil {
+		return x.Folders
+	}
+	return nil
+}
+
+func (x *StackContent) GetSchedule() *v1.ScheduleSpec {
+	if x != nil {
+		return x.Schedule
+	}
+	return nil
+}
+
+// One version of a secret, a config, or sent files.
+type SavedValue struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The id of the secret.
+	Secret        string `protobuf:"bytes,1,opt,name=secret,proto3" json:"secret,omitempty"`
+	Version       uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Value         []byte `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SavedValue) Reset() {
+	*x = SavedValue{}
+	mi := &file_warren_state_v1_backup_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SavedValue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SavedValue) ProtoMessage() {}
+
+func (x *SavedValue) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_state_v1_backup_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SavedValue.ProtoReflect.Descriptor instead.
+func (*SavedValue) Descriptor() ([]byte, []int) {
+	return file_warren_state_v1_backup_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SavedValue) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+func (x *SavedValue) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *SavedValue) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+// What a service's spec does not say about its tasks.
+type SavedRevision struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The same as in warren.v1.Revision.
+	ImageDigest    string   `protobuf:"bytes,1,opt,name=image_digest,json=imageDigest,proto3" json:"image_digest,omitempty"`
+	ImagePlatforms []string `protobuf:"bytes,2,rep,name=image_platforms,json=imagePlatforms,proto3" json:"image_platforms,omitempty"`
+	ChosenImage    string   `protobuf:"bytes,3,opt,name=chosen_image,json=chosenImage,proto3" json:"chosen_image,omitempty"`
+	// The image was pushed to the cluster, so no registry needs to have it.
+	Pushed bool `protobuf:"varint,4,opt,name=pushed,proto3" json:"pushed,omitempty"`
+	// The job had ended, or the programs of the service had completed.
+	Ended         bool `protobuf:"varint,5,opt,name=ended,proto3" json:"ended,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SavedRevision) Reset() {
+	*x = SavedRevision{}
+	mi := &file_warren_state_v1_backup_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SavedRevision) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SavedRevision) ProtoMessage() {}
+
+func (x *SavedRevision) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_state_v1_backup_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SavedRevision.ProtoReflect.Descriptor instead.
+func (*SavedRevision) Descriptor() ([]byte, []int) {
+	return file_warren_state_v1_backup_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SavedRevision) GetImageDigest() string {
+	if x != nil {
+		return x.ImageDigest
+	}
+	return ""
+}
+
+func (x *SavedRevision) GetImagePlatforms() []string {
+	if x != nil {
+		return x.ImagePlatforms
+	}
+	return nil
+}
+
+func (x *SavedRevision) GetChosenImage() string {
+	if x != nil {
+		return x.ChosenImage
+	}
+	return ""
+}
+
+func (x *SavedRevision) GetPushed() bool {
+	if x != nil {
+		return x.Pushed
+	}
+	return false
+}
+
+func (x *SavedRevision) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
 var File_warren_state_v1_backup_proto protoreflect.FileDescriptor
 
 const file_warren_state_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x1cwarren/state/v1/backup.proto\x12\x0fwarren.state.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe1\x01\n" +
+	"\x1cwarren/state/v1/backup.proto\x12\x0fwarren.state.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/folder.proto\x1a\x18warren/v1/schedule.proto\x1a\x15warren/v1/stack.proto\"\xe1\x01\n" +
 	"\fBackupHeader\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12!\n" +
@@ -125,7 +349,27 @@ const file_warren_state_v1_backup_proto_rawDesc = "" +
 	"created_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05index\x18\x05 \x01(\x04R\x05index\x12$\n" +
 	"\vcluster_key\x18\x06 \x01(\fB\x03\x80\x01\x01R\n" +
-	"clusterKeyB8Z6github.com/cuemby/warren/proto/warren/state/v1;statev1b\x06proto3"
+	"clusterKey\"\xf9\x02\n" +
+	"\fStackContent\x12(\n" +
+	"\x04spec\x18\x01 \x01(\v2\x14.warren.v1.StackSpecR\x04spec\x123\n" +
+	"\x06values\x18\x02 \x03(\v2\x1b.warren.state.v1.SavedValueR\x06values\x12J\n" +
+	"\trevisions\x18\x03 \x03(\v2,.warren.state.v1.StackContent.RevisionsEntryR\trevisions\x12+\n" +
+	"\afolders\x18\x04 \x03(\v2\x11.warren.v1.FolderR\afolders\x123\n" +
+	"\bschedule\x18\x05 \x01(\v2\x17.warren.v1.ScheduleSpecR\bschedule\x1a\\\n" +
+	"\x0eRevisionsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x124\n" +
+	"\x05value\x18\x02 \x01(\v2\x1e.warren.state.v1.SavedRevisionR\x05value:\x028\x01\"Y\n" +
+	"\n" +
+	"SavedValue\x12\x16\n" +
+	"\x06secret\x18\x01 \x01(\tR\x06secret\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x19\n" +
+	"\x05value\x18\x03 \x01(\fB\x03\x80\x01\x01R\x05value\"\xac\x01\n" +
+	"\rSavedRevision\x12!\n" +
+	"\fimage_digest\x18\x01 \x01(\tR\vimageDigest\x12'\n" +
+	"\x0fimage_platforms\x18\x02 \x03(\tR\x0eimagePlatforms\x12!\n" +
+	"\fchosen_image\x18\x03 \x01(\tR\vchosenImage\x12\x16\n" +
+	"\x06pushed\x18\x04 \x01(\bR\x06pushed\x12\x14\n" +
+	"\x05ended\x18\x05 \x01(\bR\x05endedB8Z6github.com/cuemby/warren/proto/warren/state/v1;statev1b\x06proto3"
 
 var (
 	file_warren_state_v1_backup_proto_rawDescOnce sync.Once
@@ -139,18 +383,31 @@ func file_warren_state_v1_backup_proto_rawDescGZIP() []byte {
 	return file_warren_state_v1_backup_proto_rawDescData
 }
 
-var file_warren_state_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
+var file_warren_state_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_warren_state_v1_backup_proto_goTypes = []any{
 	(*BackupHeader)(nil),          // 0: warren.state.v1.BackupHeader
-	(*timestamppb.Timestamp)(nil), // 1: google.protobuf.Timestamp
+	(*StackContent)(nil),          // 1: warren.state.v1.StackContent
+	(*SavedValue)(nil),            // 2: warren.state.v1.SavedValue
+	(*SavedRevision)(nil),         // 3: warren.state.v1.SavedRevision
+	nil,                           // 4: warren.state.v1.StackContent.RevisionsEntry
+	(*timestamppb.Timestamp)(nil), // 5: google.protobuf.Timestamp
+	(*v1.StackSpec)(nil),          // 6: warren.v1.StackSpec
+	(*v1.Folder)(nil),             // 7: warren.v1.Folder
+	(*v1.ScheduleSpec)(nil),       // 8: warren.v1.ScheduleSpec
 }
 var file_warren_state_v1_backup_proto_depIdxs = []int32{
-	1, // 0: warren.state.v1.BackupHeader.created_at:type_name -> google.protobuf.Timestamp
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	5, // 0: warren.state.v1.BackupHeader.created_at:type_name -> google.protobuf.Timestamp
+	6, // 1: warren.state.v1.StackContent.spec:type_name -> warren.v1.StackSpec
+	2, // 2: warren.state.v1.StackContent.values:type_name -> warren.state.v1.SavedValue
+	4, // 3: warren.state.v1.StackContent.revisions:type_name -> warren.state.v1.StackContent.RevisionsEntry
+	7, // 4: warren.state.v1.StackContent.folders:type_name -> warren.v1.Folder
+	8, // 5: warren.state.v1.StackContent.schedule:type_name -> warren.v1.ScheduleSpec
+	3, // 6: warren.state.v1.StackContent.RevisionsEntry.value:type_name -> warren.state.v1.SavedRevision
+	7, // [7:7] is the sub-list for method output_type
+	7, // [7:7] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_warren_state_v1_backup_proto_init() }
@@ -164,7 +421,7 @@ func file_warren_state_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_state_v1_backup_proto_rawDesc), len(file_warren_state_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   1,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

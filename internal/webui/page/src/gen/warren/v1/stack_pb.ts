@@ -7,6 +7,8 @@ import { enumDesc, fileDesc, messageDesc, serviceDesc } from "@bufbuild/protobuf
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import { file_google_protobuf_timestamp } from "@bufbuild/protobuf/wkt";
 import { file_warren_v1_access } from "./access_pb.ts";
+import type { NodeData } from "./backup_node_pb.ts";
+import { file_warren_v1_backup_node } from "./backup_node_pb.ts";
 import type { ServiceChange } from "./change_pb.ts";
 import { file_warren_v1_change } from "./change_pb.ts";
 import type { StackQuota } from "./cluster_pb.ts";
@@ -35,7 +37,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/stack.proto.
  */
 export const file_warren_v1_stack: GenFile = /*@__PURE__*/
-  fileDesc("ChV3YXJyZW4vdjEvc3RhY2sucHJvdG8SCXdhcnJlbi52MSJiCgVTdGFjaxIdCgRtZXRhGAEgASgLMg8ud2FycmVuLnYxLk1ldGESDgoGZGVwbG95GAIgASgEEhAKCHJlbW92aW5nGAMgASgIEhgKEHJlbW92aW5nX3ZvbHVtZXMYBCABKAgihQQKC1N0YWNrRGVwbG95Eh0KBG1ldGEYASABKAsyDy53YXJyZW4udjEuTWV0YRINCgVzdGFjaxgCIAEoCRIOCgZudW1iZXIYAyABKAQSIgoEc3BlYxgEIAEoCzIULndhcnJlbi52MS5TdGFja1NwZWMSCgoCYnkYBSABKAkSEwoLcm9sbGJhY2tfb2YYBiABKAQSEAoIaW5fcGFydHMYByABKAgSNAoHcGVuZGluZxgIIAMoCzIjLndhcnJlbi52MS5TdGFja0RlcGxveS5QZW5kaW5nRW50cnkSKgoIZmFpbHVyZXMYCSADKAsyGC53YXJyZW4udjEuRGVwbG95RmFpbHVyZRIyChBlYXJsaWVyX2ZhaWx1cmVzGAogAygLMhgud2FycmVuLnYxLkRlcGxveUZhaWx1cmUSNAoHY2hhbmdlcxgLIAMoCzIjLndhcnJlbi52MS5TdGFja0RlcGxveS5DaGFuZ2VzRW50cnkSNQoRYXV0b21hdGljX3VwZGF0ZXMYDCADKAsyGi53YXJyZW4udjEuQXV0b21hdGljVXBkYXRlGi4KDFBlbmRpbmdFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAQ6AjgBGi4KDENoYW5nZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAQ6AjgBIlsKD0F1dG9tYXRpY1VwZGF0ZRIPCgdzZXJ2aWNlGAEgASgJEg0KBWltYWdlGAIgASgJEigKBmNoYW5nZRgDIAEoCzIYLndhcnJlbi52MS5TZXJ2aWNlQ2hhbmdlIlkKDURlcGxveUZhaWx1cmUSDwoHc2VydmljZRgBIAEoCRIPCgdtZXNzYWdlGAIgASgJEiYKAmF0GAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCK5AwoJU3RhY2tTcGVjEigKCHNlcnZpY2VzGAEgAygLMhYud2FycmVuLnYxLlNlcnZpY2VTcGVjEigKCG5ldHdvcmtzGAIgAygLMhYud2FycmVuLnYxLk5ldHdvcmtTcGVjEiYKB3ZvbHVtZXMYAyADKAsyFS53YXJyZW4udjEuVm9sdW1lU3BlYxInCgdzZWNyZXRzGAQgAygLMhYud2FycmVuLnYxLlN0YWNrU2VjcmV0EhgKEGV4dGVybmFsX3ZvbHVtZXMYBSADKAkSKgoJc2NoZWR1bGVzGAYgAygLMhcud2FycmVuLnYxLlNjaGVkdWxlU3BlYxIZChFyZXN1bWVkX3NjaGVkdWxlcxgHIAMoCRJEChFyZXBsaWNhc19pbl9maWxlcxgIIAMoCzIpLndhcnJlbi52MS5TdGFja1NwZWMuUmVwbGljYXNJbkZpbGVzRW50cnkSKAoHZm9sZGVycxgJIAMoCzIXLndhcnJlbi52MS5Gb2xkZXJTb3VyY2UaNgoUUmVwbGljYXNJbkZpbGVzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgIOgI4ASJDCgtTdGFja1NlY3JldBIjCgRzcGVjGAEgASgLMhUud2FycmVuLnYxLlNlY3JldFNwZWMSDwoHdmVyc2lvbhgCIAEoBCL2AQoKU3RhY2tFbnRyeRIfCgVzdGFjaxgBIAEoCzIQLndhcnJlbi52MS5TdGFjaxIpCghzZXJ2aWNlcxgCIAMoCzIXLndhcnJlbi52MS5TZXJ2aWNlRW50cnkSFQoNc2VydmljZV9jb3VudBgDIAEoDRIRCgljb252ZXJnZWQYBCABKA0SJAoFcXVvdGEYBSABKAsyFS53YXJyZW4udjEuU3RhY2tRdW90YRIjCgR1c2VkGAYgASgLMhUud2FycmVuLnYxLlN0YWNrUXVvdGESJwoJY29uZGl0aW9uGAcgASgLMhQud2FycmVuLnYxLkNvbmRpdGlvbiL8AQoLU3RhY2tDaGFuZ2USKAoEa2luZBgBIAEoDjIaLndhcnJlbi52MS5TdGFja09iamVjdEtpbmQSDAoEbmFtZRgCIAEoCRImCgZhY3Rpb24YAyABKA4yFi53YXJyZW4udjEuU3RhY2tBY3Rpb24SJgoGYmVmb3JlGAQgASgLMhYud2FycmVuLnYxLlNlcnZpY2VTcGVjEiUKBWFmdGVyGAUgASgLMhYud2FycmVuLnYxLlNlcnZpY2VTcGVjEhYKDnJlcGxhY2VzX3Rhc2tzGAYgASgIEhYKDm1pcnJvcmVkX2J5dGVzGAcgASgDEg4KBmNoYW5nZRgIIAEoBCLSAwoSRGVwbG95U3RhY2tSZXF1ZXN0EgwKBG5hbWUYASABKAkSIgoEc3BlYxgCIAEoCzIULndhcnJlbi52MS5TdGFja1NwZWMSDQoFcHJ1bmUYAyABKAgSDwoHZHJ5X3J1bhgEIAEoCBIVCg1hbGxvd193YWl0aW5nGAUgASgIEhoKDXNlY3JldF92YWx1ZXMYBiADKAxCA4ABARIyCg12YWx1ZV9kaWdlc3RzGAcgAygLMhYud2FycmVuLnYxLlZhbHVlRGlnZXN0QgOAAQESDAoEcGFydBgIIAEoCBI9Cgh2ZXJzaW9ucxgJIAMoCzIrLndhcnJlbi52MS5EZXBsb3lTdGFja1JlcXVlc3QuVmVyc2lvbnNFbnRyeRIuCglvdmVycmlkZXMYCiABKAsyGy53YXJyZW4udjEuUm9sbG91dE92ZXJyaWRlcxIVCg1jaG9zZW5faW1hZ2VzGAsgAygJEhcKD2lwdjRfYnlfZGVmYXVsdBgPIAEoCBIlCgVmaWxlcxgUIAMoCzIWLndhcnJlbi52MS5GaWxlc0RpZ2VzdBovCg1WZXJzaW9uc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoBDoCOAEiNgoLVmFsdWVEaWdlc3QSEwoGc2hhMjU2GAEgASgMQgOAAQESEgoKc2l6ZV9ieXRlcxgCIAEoDSLWAQoTRGVwbG95U3RhY2tSZXNwb25zZRIfCgVzdGFjaxgBIAEoCzIQLndhcnJlbi52MS5TdGFjaxInCgdjaGFuZ2VzGAIgAygLMhYud2FycmVuLnYxLlN0YWNrQ2hhbmdlEhAKCHdhcm5pbmdzGAMgAygJEhYKDm1pc3NpbmdfdmFsdWVzGAQgAygNEiYKB2ZvbGRlcnMYBSADKAsyFS53YXJyZW4udjEuRm9sZGVyUGxhbhIjCgVmaWxlcxgUIAMoCzIULndhcnJlbi52MS5GaWxlc1BsYW4iYAoXVXBsb2FkU3RhY2tWYWx1ZVJlcXVlc3QSIwoEa2luZBgBIAEoDjIVLndhcnJlbi52MS5TZWNyZXRLaW5kEgwKBG5hbWUYAiABKAkSEgoFdmFsdWUYAyABKAxCA4ABASI8ChhVcGxvYWRTdGFja1ZhbHVlUmVzcG9uc2USDwoHY29weWluZxgBIAEoCBIPCgd3YXJuaW5nGAIgASgJIkUKFFJvbGxCYWNrU3RhY2tSZXF1ZXN0EgwKBG5hbWUYASABKAkSDgoGZGVwbG95GAIgASgEEg8KB2RyeV9ydW4YAyABKAgimwEKFVJvbGxCYWNrU3RhY2tSZXNwb25zZRIfCgVzdGFjaxgBIAEoCzIQLndhcnJlbi52MS5TdGFjaxInCgdjaGFuZ2VzGAIgAygLMhYud2FycmVuLnYxLlN0YWNrQ2hhbmdlEhAKCHdhcm5pbmdzGAMgAygJEiYKB2ZvbGRlcnMYBCADKAsyFS53YXJyZW4udjEuRm9sZGVyUGxhbiJeChJEZWxldGVTdGFja1JlcXVlc3QSDAoEbmFtZRgBIAEoCRIPCgd2b2x1bWVzGAIgASgIEhUKDXRvZ2V0aGVyX3dpdGgYAyADKAkSEgoKb25seV9lbXB0eRgEIAEoCCLgAQoTRGVsZXRlU3RhY2tSZXNwb25zZRIfCgVzdGFjaxgBIAEoCzIQLndhcnJlbi52MS5TdGFjaxIUCgxrZXB0X3ZvbHVtZXMYAiADKAkSRQoMa2VwdF9mb2xkZXJzGAMgAygLMi8ud2FycmVuLnYxLkRlbGV0ZVN0YWNrUmVzcG9uc2UuS2VwdEZvbGRlcnNFbnRyeRpLChBLZXB0Rm9sZGVyc0VudHJ5EgsKA2tleRgBIAEoCRImCgV2YWx1ZRgCIAEoCzIXLndhcnJlbi52MS5Wb2x1bWVGb2xkZXI6AjgBIjoKEUxpc3RTdGFja3NSZXF1ZXN0EhEKCXBhZ2Vfc2l6ZRgBIAEoDRISCgpwYWdlX3Rva2VuGAIgASgJIlQKEkxpc3RTdGFja3NSZXNwb25zZRIlCgZzdGFja3MYASADKAsyFS53YXJyZW4udjEuU3RhY2tFbnRyeRIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAkiHwoPR2V0U3RhY2tSZXF1ZXN0EgwKBG5hbWUYASABKAkiYAoQR2V0U3RhY2tSZXNwb25zZRIkCgVlbnRyeRgBIAEoCzIVLndhcnJlbi52MS5TdGFja0VudHJ5EiYKBmRlcGxveRgCIAEoCzIWLndhcnJlbi52MS5TdGFja0RlcGxveSInChdMaXN0U3RhY2tEZXBsb3lzUmVxdWVzdBIMCgRuYW1lGAEgASgJIkMKGExpc3RTdGFja0RlcGxveXNSZXNwb25zZRInCgdkZXBsb3lzGAEgAygLMhYud2FycmVuLnYxLlN0YWNrRGVwbG95IiEKEVdhdGNoU3RhY2tSZXF1ZXN0EgwKBG5hbWUYASABKAkiXwoSV2F0Y2hTdGFja1Jlc3BvbnNlEikKCHNlcnZpY2VzGAEgAygLMhcud2FycmVuLnYxLlNlcnZpY2VFbnRyeRIPCgdyZW1vdmVkGAIgAygJEg0KBWVuZGVkGAMgASgIKokCCg9TdGFja09iamVjdEtpbmQSIQodU1RBQ0tfT0JKRUNUX0tJTkRfVU5TUEVDSUZJRUQQABIdChlTVEFDS19PQkpFQ1RfS0lORF9TRVJWSUNFEAESHQoZU1RBQ0tfT0JKRUNUX0tJTkRfTkVUV09SSxACEhwKGFNUQUNLX09CSkVDVF9LSU5EX1ZPTFVNRRADEhwKGFNUQUNLX09CSkVDVF9LSU5EX1NFQ1JFVBAEEhwKGFNUQUNLX09CSkVDVF9LSU5EX0NPTkZJRxAFEh4KGlNUQUNLX09CSkVDVF9LSU5EX1NDSEVEVUxFEAYSGwoXU1RBQ0tfT0JKRUNUX0tJTkRfRklMRVMQByqlAQoLU3RhY2tBY3Rpb24SHAoYU1RBQ0tfQUNUSU9OX1VOU1BFQ0lGSUVEEAASFQoRU1RBQ0tfQUNUSU9OX0tFRVAQARIXChNTVEFDS19BQ1RJT05fQ1JFQVRFEAISFwoTU1RBQ0tfQUNUSU9OX1VQREFURRADEhcKE1NUQUNLX0FDVElPTl9SRU1PVkUQBBIWChJTVEFDS19BQ1RJT05fTEVBVkUQBTKLBgoMU3RhY2tTZXJ2aWNlEloKC0RlcGxveVN0YWNrEh0ud2FycmVuLnYxLkRlcGxveVN0YWNrUmVxdWVzdBoeLndhcnJlbi52MS5EZXBsb3lTdGFja1Jlc3BvbnNlIgzKpRkICgQCAwcIGAESaQoQVXBsb2FkU3RhY2tWYWx1ZRIiLndhcnJlbi52MS5VcGxvYWRTdGFja1ZhbHVlUmVxdWVzdBojLndhcnJlbi52MS5VcGxvYWRTdGFja1ZhbHVlUmVzcG9uc2UiDMqlGQgKBAIDBwgYARJgCg1Sb2xsQmFja1N0YWNrEh8ud2FycmVuLnYxLlJvbGxCYWNrU3RhY2tSZXF1ZXN0GiAud2FycmVuLnYxLlJvbGxCYWNrU3RhY2tSZXNwb25zZSIMyqUZCAoEAgMHCBgBElkKC0RlbGV0ZVN0YWNrEh0ud2FycmVuLnYxLkRlbGV0ZVN0YWNrUmVxdWVzdBoeLndhcnJlbi52MS5EZWxldGVTdGFja1Jlc3BvbnNlIgvKpRkHCgMCAwcYARJYCgpMaXN0U3RhY2tzEhwud2FycmVuLnYxLkxpc3RTdGFja3NSZXF1ZXN0Gh0ud2FycmVuLnYxLkxpc3RTdGFja3NSZXNwb25zZSINkAIByqUZBgoEAQIDBxJTCghHZXRTdGFjaxIaLndhcnJlbi52MS5HZXRTdGFja1JlcXVlc3QaGy53YXJyZW4udjEuR2V0U3RhY2tSZXNwb25zZSIOkAIByqUZBwoFAQIDBwgSawoQTGlzdFN0YWNrRGVwbG95cxIiLndhcnJlbi52MS5MaXN0U3RhY2tEZXBsb3lzUmVxdWVzdBojLndhcnJlbi52MS5MaXN0U3RhY2tEZXBsb3lzUmVzcG9uc2UiDpACAcqlGQcKBQECAwcIElsKCldhdGNoU3RhY2sSHC53YXJyZW4udjEuV2F0Y2hTdGFja1JlcXVlc3QaHS53YXJyZW4udjEuV2F0Y2hTdGFja1Jlc3BvbnNlIg6QAgHKpRkHCgUBAgMHCDABQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_change, file_warren_v1_cluster, file_warren_v1_condition, file_warren_v1_files, file_warren_v1_folder, file_warren_v1_meta, file_warren_v1_network, file_warren_v1_schedule, file_warren_v1_secret, file_warren_v1_service, file_warren_v1_volume]);
+  fileDesc("ChV3YXJyZW4vdjEvc3RhY2sucHJvdG8SCXdhcnJlbi52MSKMAQoFU3RhY2sSHQoEbWV0YRgBIAEoCzIPLndhcnJlbi52MS5NZXRhEg4KBmRlcGxveRgCIAEoBBIQCghyZW1vdmluZxgDIAEoCBIYChByZW1vdmluZ192b2x1bWVzGAQgASgIEigKB3Jlc3RvcmUYBSABKAsyFy53YXJyZW4udjEuU3RhY2tSZXN0b3JlIn4KDFN0YWNrUmVzdG9yZRIKCgJpZBgBIAEoCRITCgt3aG9sZV9zdGFjaxgCIAEoCBIRCgljb21taXR0ZWQYAyABKAgSKQoHdGFyZ2V0cxgEIAMoCzIYLndhcnJlbi52MS5SZXN0b3JlVGFyZ2V0Eg8KB3Byb2JsZW0YBSABKAkiVAoNUmVzdG9yZVRhcmdldBIPCgdub2RlX2lkGAEgASgJEiEKBGRhdGEYAiABKAsyEy53YXJyZW4udjEuTm9kZURhdGESDwoHY3JlYXRlZBgDIAEoCCKFBAoLU3RhY2tEZXBsb3kSHQoEbWV0YRgBIAEoCzIPLndhcnJlbi52MS5NZXRhEg0KBXN0YWNrGAIgASgJEg4KBm51bWJlchgDIAEoBBIiCgRzcGVjGAQgASgLMhQud2FycmVuLnYxLlN0YWNrU3BlYxIKCgJieRgFIAEoCRITCgtyb2xsYmFja19vZhgGIAEoBBIQCghpbl9wYXJ0cxgHIAEoCBI0CgdwZW5kaW5nGAggAygLMiMud2FycmVuLnYxLlN0YWNrRGVwbG95LlBlbmRpbmdFbnRyeRIqCghmYWlsdXJlcxgJIAMoCzIYLndhcnJlbi52MS5EZXBsb3lGYWlsdXJlEjIKEGVhcmxpZXJfZmFpbHVyZXMYCiADKAsyGC53YXJyZW4udjEuRGVwbG95RmFpbHVyZRI0CgdjaGFuZ2VzGAsgAygLMiMud2FycmVuLnYxLlN0YWNrRGVwbG95LkNoYW5nZXNFbnRyeRI1ChFhdXRvbWF0aWNfdXBkYXRlcxgMIAMoCzIaLndhcnJlbi52MS5BdXRvbWF0aWNVcGRhdGUaLgoMUGVuZGluZ0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoBDoCOAEaLgoMQ2hhbmdlc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoBDoCOAEiWwoPQXV0b21hdGljVXBkYXRlEg8KB3NlcnZpY2UYASABKAkSDQoFaW1hZ2UYAiABKAkSKAoGY2hhbmdlGAMgASgLMhgud2FycmVuLnYxLlNlcnZpY2VDaGFuZ2UiWQoNRGVwbG95RmFpbHVyZRIPCgdzZXJ2aWNlGAEgASgJEg8KB21lc3NhZ2UYAiABKAkSJgoCYXQYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wIrkDCglTdGFja1NwZWMSKAoIc2VydmljZXMYASADKAsyFi53YXJyZW4udjEuU2VydmljZVNwZWMSKAoIbmV0d29ya3MYAiADKAsyFi53YXJyZW4udjEuTmV0d29ya1NwZWMSJgoHdm9sdW1lcxgDIAMoCzIVLndhcnJlbi52MS5Wb2x1bWVTcGVjEicKB3NlY3JldHMYBCADKAsyFi53YXJyZW4udjEuU3RhY2tTZWNyZXQSGAoQZXh0ZXJuYWxfdm9sdW1lcxgFIAMoCRIqCglzY2hlZHVsZXMYBiADKAsyFy53YXJyZW4udjEuU2NoZWR1bGVTcGVjEhkKEXJlc3VtZWRfc2NoZWR1bGVzGAcgAygJEkQKEXJlcGxpY2FzX2luX2ZpbGVzGAggAygLMikud2FycmVuLnYxLlN0YWNrU3BlYy5SZXBsaWNhc0luRmlsZXNFbnRyeRIoCgdmb2xkZXJzGAkgAygLMhcud2FycmVuLnYxLkZvbGRlclNvdXJjZRo2ChRSZXBsaWNhc0luRmlsZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAg6AjgBIkMKC1N0YWNrU2VjcmV0EiMKBHNwZWMYASABKAsyFS53YXJyZW4udjEuU2VjcmV0U3BlYxIPCgd2ZXJzaW9uGAIgASgEIqoCCgpTdGFja0VudHJ5Eh8KBXN0YWNrGAEgASgLMhAud2FycmVuLnYxLlN0YWNrEikKCHNlcnZpY2VzGAIgAygLMhcud2FycmVuLnYxLlNlcnZpY2VFbnRyeRIVCg1zZXJ2aWNlX2NvdW50GAMgASgNEhEKCWNvbnZlcmdlZBgEIAEoDRIkCgVxdW90YRgFIAEoCzIVLndhcnJlbi52MS5TdGFja1F1b3RhEiMKBHVzZWQYBiABKAsyFS53YXJyZW4udjEuU3RhY2tRdW90YRInCgljb25kaXRpb24YByABKAsyFC53YXJyZW4udjEuQ29uZGl0aW9uEjIKDmxhc3RfYmFja3VwX2F0GAggASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCL8AQoLU3RhY2tDaGFuZ2USKAoEa2luZBgBIAEoDjIaLndhcnJlbi52MS5TdGFja09iamVjdEtpbmQSDAoEbmFtZRgCIAEoCRImCgZhY3Rpb24YAyABKA4yFi53YXJyZW4udjEuU3RhY2tBY3Rpb24SJgoGYmVmb3JlGAQgASgLMhYud2FycmVuLnYxLlNlcnZpY2VTcGVjEiUKBWFmdGVyGAUgASgLMhYud2FycmVuLnYxLlNlcnZpY2VTcGVjEhYKDnJlcGxhY2VzX3Rhc2tzGAYgASgIEhYKDm1pcnJvcmVkX2J5dGVzGAcgASgDEg4KBmNoYW5nZRgIIAEoBCLSAwoSRGVwbG95U3RhY2tSZXF1ZXN0EgwKBG5hbWUYASABKAkSIgoEc3BlYxgCIAEoCzIULndhcnJlbi52MS5TdGFja1NwZWMSDQoFcHJ1bmUYAyABKAgSDwoHZHJ5X3J1bhgEIAEoCBIVCg1hbGxvd193YWl0aW5nGAUgASgIEhoKDXNlY3JldF92YWx1ZXMYBiADKAxCA4ABARIyCg12YWx1ZV9kaWdlc3RzGAcgAygLMhYud2FycmVuLnYxLlZhbHVlRGlnZXN0QgOAAQESDAoEcGFydBgIIAEoCBI9Cgh2ZXJzaW9ucxgJIAMoCzIrLndhcnJlbi52MS5EZXBsb3lTdGFja1JlcXVlc3QuVmVyc2lvbnNFbnRyeRIuCglvdmVycmlkZXMYCiABKAsyGy53YXJyZW4udjEuUm9sbG91dE92ZXJyaWRlcxIVCg1jaG9zZW5faW1hZ2VzGAsgAygJEhcKD2lwdjRfYnlfZGVmYXVsdBgPIAEoCBIlCgVmaWxlcxgUIAMoCzIWLndhcnJlbi52MS5GaWxlc0RpZ2VzdBovCg1WZXJzaW9uc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoBDoCOAEiNgoLVmFsdWVEaWdlc3QSEwoGc2hhMjU2GAEgASgMQgOAAQESEgoKc2l6ZV9ieXRlcxgCIAEoDSLWAQoTRGVwbG95U3RhY2tSZXNwb25zZRIfCgVzdGFjaxgBIAEoCzIQLndhcnJlbi52MS5TdGFjaxInCgdjaGFuZ2VzGAIgAygLMhYud2FycmVuLnYxLlN0YWNrQ2hhbmdlEhAKCHdhcm5pbmdzGAMgAygJEhYKDm1pc3NpbmdfdmFsdWVzGAQgAygNEiYKB2ZvbGRlcnMYBSADKAsyFS53YXJyZW4udjEuRm9sZGVyUGxhbhIjCgVmaWxlcxgUIAMoCzIULndhcnJlbi52MS5GaWxlc1BsYW4iYAoXVXBsb2FkU3RhY2tWYWx1ZVJlcXVlc3QSIwoEa2luZBgBIAEoDjIVLndhcnJlbi52MS5TZWNyZXRLaW5kEgwKBG5hbWUYAiABKAkSEgoFdmFsdWUYAyABKAxCA4ABASI8ChhVcGxvYWRTdGFja1ZhbHVlUmVzcG9uc2USDwoHY29weWluZxgBIAEoCBIPCgd3YXJuaW5nGAIgASgJIkUKFFJvbGxCYWNrU3RhY2tSZXF1ZXN0EgwKBG5hbWUYASABKAkSDgoGZGVwbG95GAIgASgEEg8KB2RyeV9ydW4YAyABKAgimwEKFVJvbGxCYWNrU3RhY2tSZXNwb25zZRIfCgVzdGFjaxgBIAEoCzIQLndhcnJlbi52MS5TdGFjaxInCgdjaGFuZ2VzGAIgAygLMhYud2FycmVuLnYxLlN0YWNrQ2hhbmdlEhAKCHdhcm5pbmdzGAMgAygJEiYKB2ZvbGRlcnMYBCADKAsyFS53YXJyZW4udjEuRm9sZGVyUGxhbiJeChJEZWxldGVTdGFja1JlcXVlc3QSDAoEbmFtZRgBIAEoCRIPCgd2b2x1bWVzGAIgASgIEhUKDXRvZ2V0aGVyX3dpdGgYAyADKAkSEgoKb25seV9lbXB0eRgEIAEoCCLgAQoTRGVsZXRlU3RhY2tSZXNwb25zZRIfCgVzdGFjaxgBIAEoCzIQLndhcnJlbi52MS5TdGFjaxIUCgxrZXB0X3ZvbHVtZXMYAiADKAkSRQoMa2VwdF9mb2xkZXJzGAMgAygLMi8ud2FycmVuLnYxLkRlbGV0ZVN0YWNrUmVzcG9uc2UuS2VwdEZvbGRlcnNFbnRyeRpLChBLZXB0Rm9sZGVyc0VudHJ5EgsKA2tleRgBIAEoCRImCgV2YWx1ZRgCIAEoCzIXLndhcnJlbi52MS5Wb2x1bWVGb2xkZXI6AjgBIjoKEUxpc3RTdGFja3NSZXF1ZXN0EhEKCXBhZ2Vfc2l6ZRgBIAEoDRISCgpwYWdlX3Rva2VuGAIgASgJIlQKEkxpc3RTdGFja3NSZXNwb25zZRIlCgZzdGFja3MYASADKAsyFS53YXJyZW4udjEuU3RhY2tFbnRyeRIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAkiHwoPR2V0U3RhY2tSZXF1ZXN0EgwKBG5hbWUYASABKAkiYAoQR2V0U3RhY2tSZXNwb25zZRIkCgVlbnRyeRgBIAEoCzIVLndhcnJlbi52MS5TdGFja0VudHJ5EiYKBmRlcGxveRgCIAEoCzIWLndhcnJlbi52MS5TdGFja0RlcGxveSInChdMaXN0U3RhY2tEZXBsb3lzUmVxdWVzdBIMCgRuYW1lGAEgASgJIkMKGExpc3RTdGFja0RlcGxveXNSZXNwb25zZRInCgdkZXBsb3lzGAEgAygLMhYud2FycmVuLnYxLlN0YWNrRGVwbG95IiEKEVdhdGNoU3RhY2tSZXF1ZXN0EgwKBG5hbWUYASABKAkiXwoSV2F0Y2hTdGFja1Jlc3BvbnNlEikKCHNlcnZpY2VzGAEgAygLMhcud2FycmVuLnYxLlNlcnZpY2VFbnRyeRIPCgdyZW1vdmVkGAIgAygJEg0KBWVuZGVkGAMgASgIKokCCg9TdGFja09iamVjdEtpbmQSIQodU1RBQ0tfT0JKRUNUX0tJTkRfVU5TUEVDSUZJRUQQABIdChlTVEFDS19PQkpFQ1RfS0lORF9TRVJWSUNFEAESHQoZU1RBQ0tfT0JKRUNUX0tJTkRfTkVUV09SSxACEhwKGFNUQUNLX09CSkVDVF9LSU5EX1ZPTFVNRRADEhwKGFNUQUNLX09CSkVDVF9LSU5EX1NFQ1JFVBAEEhwKGFNUQUNLX09CSkVDVF9LSU5EX0NPTkZJRxAFEh4KGlNUQUNLX09CSkVDVF9LSU5EX1NDSEVEVUxFEAYSGwoXU1RBQ0tfT0JKRUNUX0tJTkRfRklMRVMQByqlAQoLU3RhY2tBY3Rpb24SHAoYU1RBQ0tfQUNUSU9OX1VOU1BFQ0lGSUVEEAASFQoRU1RBQ0tfQUNUSU9OX0tFRVAQARIXChNTVEFDS19BQ1RJT05fQ1JFQVRFEAISFwoTU1RBQ0tfQUNUSU9OX1VQREFURRADEhcKE1NUQUNLX0FDVElPTl9SRU1PVkUQBBIWChJTVEFDS19BQ1RJT05fTEVBVkUQBTKLBgoMU3RhY2tTZXJ2aWNlEloKC0RlcGxveVN0YWNrEh0ud2FycmVuLnYxLkRlcGxveVN0YWNrUmVxdWVzdBoeLndhcnJlbi52MS5EZXBsb3lTdGFja1Jlc3BvbnNlIgzKpRkICgQCAwcIGAESaQoQVXBsb2FkU3RhY2tWYWx1ZRIiLndhcnJlbi52MS5VcGxvYWRTdGFja1ZhbHVlUmVxdWVzdBojLndhcnJlbi52MS5VcGxvYWRTdGFja1ZhbHVlUmVzcG9uc2UiDMqlGQgKBAIDBwgYARJgCg1Sb2xsQmFja1N0YWNrEh8ud2FycmVuLnYxLlJvbGxCYWNrU3RhY2tSZXF1ZXN0GiAud2FycmVuLnYxLlJvbGxCYWNrU3RhY2tSZXNwb25zZSIMyqUZCAoEAgMHCBgBElkKC0RlbGV0ZVN0YWNrEh0ud2FycmVuLnYxLkRlbGV0ZVN0YWNrUmVxdWVzdBoeLndhcnJlbi52MS5EZWxldGVTdGFja1Jlc3BvbnNlIgvKpRkHCgMCAwcYARJYCgpMaXN0U3RhY2tzEhwud2FycmVuLnYxLkxpc3RTdGFja3NSZXF1ZXN0Gh0ud2FycmVuLnYxLkxpc3RTdGFja3NSZXNwb25zZSINkAIByqUZBgoEAQIDBxJTCghHZXRTdGFjaxIaLndhcnJlbi52MS5HZXRTdGFja1JlcXVlc3QaGy53YXJyZW4udjEuR2V0U3RhY2tSZXNwb25zZSIOkAIByqUZBwoFAQIDBwgSawoQTGlzdFN0YWNrRGVwbG95cxIiLndhcnJlbi52MS5MaXN0U3RhY2tEZXBsb3lzUmVxdWVzdBojLndhcnJlbi52MS5MaXN0U3RhY2tEZXBsb3lzUmVzcG9uc2UiDpACAcqlGQcKBQECAwcIElsKCldhdGNoU3RhY2sSHC53YXJyZW4udjEuV2F0Y2hTdGFja1JlcXVlc3QaHS53YXJyZW4udjEuV2F0Y2hTdGFja1Jlc3BvbnNlIg6QAgHKpRkHCgUBAgMHCDABQjNaMWdpdGh1Yi5jb20vY3VlbWJ5L3dhcnJlbi9wcm90by93YXJyZW4vdjE7d2FycmVudjFiBnByb3RvMw", [file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_backup_node, file_warren_v1_change, file_warren_v1_cluster, file_warren_v1_condition, file_warren_v1_files, file_warren_v1_folder, file_warren_v1_meta, file_warren_v1_network, file_warren_v1_schedule, file_warren_v1_secret, file_warren_v1_service, file_warren_v1_volume]);
 
 /**
  * A group of services that are deployed together, with their networks, secrets, configs and
@@ -72,6 +74,13 @@ export type Stack = Message<"warren.v1.Stack"> & {
    * @generated from field: bool removing_volumes = 4;
    */
   removingVolumes: boolean;
+
+  /**
+   * Set from the start of a restore, until the nodes have replaced the data.
+   *
+   * @generated from field: warren.v1.StackRestore restore = 5;
+   */
+  restore?: StackRestore | undefined;
 };
 
 /**
@@ -80,6 +89,85 @@ export type Stack = Message<"warren.v1.Stack"> & {
  */
 export const StackSchema: GenMessage<Stack> = /*@__PURE__*/
   messageDesc(file_warren_v1_stack, 0);
+
+/**
+ * A restore that is in progress.
+ *
+ * @generated from message warren.v1.StackRestore
+ */
+export type StackRestore = Message<"warren.v1.StackRestore"> & {
+  /**
+   * Also the id of its holds on volumes.
+   *
+   * @generated from field: string id = 1;
+   */
+  id: string;
+
+  /**
+   * Meanwhile the scheduler places no task of the stack. Otherwise only the holds keep tasks waiting.
+   *
+   * @generated from field: bool whole_stack = 2;
+   */
+  wholeStack: boolean;
+
+  /**
+   * The restore is decided, so each leader completes it. Otherwise the next leader abandons it.
+   *
+   * @generated from field: bool committed = 3;
+   */
+  committed: boolean;
+
+  /**
+   * The data that is not replaced yet.
+   *
+   * @generated from field: repeated warren.v1.RestoreTarget targets = 4;
+   */
+  targets: RestoreTarget[];
+
+  /**
+   * Why the restore cannot be completed now, as text. Another restore may then replace it. That one
+   * keeps the text until it is committed, because tasks must not start on partly replaced data.
+   *
+   * @generated from field: string problem = 5;
+   */
+  problem: string;
+};
+
+/**
+ * Describes the message warren.v1.StackRestore.
+ * Use `create(StackRestoreSchema)` to create a new message.
+ */
+export const StackRestoreSchema: GenMessage<StackRestore> = /*@__PURE__*/
+  messageDesc(file_warren_v1_stack, 1);
+
+/**
+ * @generated from message warren.v1.RestoreTarget
+ */
+export type RestoreTarget = Message<"warren.v1.RestoreTarget"> & {
+  /**
+   * @generated from field: string node_id = 1;
+   */
+  nodeId: string;
+
+  /**
+   * @generated from field: warren.v1.NodeData data = 2;
+   */
+  data?: NodeData | undefined;
+
+  /**
+   * The restore has created the volume, and deletes it if it is abandoned.
+   *
+   * @generated from field: bool created = 3;
+   */
+  created: boolean;
+};
+
+/**
+ * Describes the message warren.v1.RestoreTarget.
+ * Use `create(RestoreTargetSchema)` to create a new message.
+ */
+export const RestoreTargetSchema: GenMessage<RestoreTarget> = /*@__PURE__*/
+  messageDesc(file_warren_v1_stack, 2);
 
 /**
  * What was deployed at one time, and the result. The content does not change, unless in_parts is set.
@@ -175,7 +263,7 @@ export type StackDeploy = Message<"warren.v1.StackDeploy"> & {
  * Use `create(StackDeploySchema)` to create a new message.
  */
 export const StackDeploySchema: GenMessage<StackDeploy> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 1);
+  messageDesc(file_warren_v1_stack, 3);
 
 /**
  * A newer image that the managers have given to a service.
@@ -206,7 +294,7 @@ export type AutomaticUpdate = Message<"warren.v1.AutomaticUpdate"> & {
  * Use `create(AutomaticUpdateSchema)` to create a new message.
  */
 export const AutomaticUpdateSchema: GenMessage<AutomaticUpdate> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 2);
+  messageDesc(file_warren_v1_stack, 4);
 
 /**
  * Why a deploy has failed with one of its services.
@@ -237,7 +325,7 @@ export type DeployFailure = Message<"warren.v1.DeployFailure"> & {
  * Use `create(DeployFailureSchema)` to create a new message.
  */
 export const DeployFailureSchema: GenMessage<DeployFailure> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 3);
+  messageDesc(file_warren_v1_stack, 5);
 
 /**
  * The content of a stack. All names are the full names, such as shop_web for the service web of the
@@ -310,7 +398,7 @@ export type StackSpec = Message<"warren.v1.StackSpec"> & {
  * Use `create(StackSpecSchema)` to create a new message.
  */
 export const StackSpecSchema: GenMessage<StackSpec> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 4);
+  messageDesc(file_warren_v1_stack, 6);
 
 /**
  * A secret or a config of a stack.
@@ -336,7 +424,7 @@ export type StackSecret = Message<"warren.v1.StackSecret"> & {
  * Use `create(StackSecretSchema)` to create a new message.
  */
 export const StackSecretSchema: GenMessage<StackSecret> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 5);
+  messageDesc(file_warren_v1_stack, 7);
 
 /**
  * A stack and its services.
@@ -386,6 +474,13 @@ export type StackEntry = Message<"warren.v1.StackEntry"> & {
    * @generated from field: warren.v1.Condition condition = 7;
    */
   condition?: Condition | undefined;
+
+  /**
+   * The time of the newest complete backup that a schedule of the stack has made.
+   *
+   * @generated from field: google.protobuf.Timestamp last_backup_at = 8;
+   */
+  lastBackupAt?: Timestamp | undefined;
 };
 
 /**
@@ -393,7 +488,7 @@ export type StackEntry = Message<"warren.v1.StackEntry"> & {
  * Use `create(StackEntrySchema)` to create a new message.
  */
 export const StackEntrySchema: GenMessage<StackEntry> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 6);
+  messageDesc(file_warren_v1_stack, 8);
 
 /**
  * What a deploy does to one object of the stack.
@@ -455,7 +550,7 @@ export type StackChange = Message<"warren.v1.StackChange"> & {
  * Use `create(StackChangeSchema)` to create a new message.
  */
 export const StackChangeSchema: GenMessage<StackChange> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 7);
+  messageDesc(file_warren_v1_stack, 9);
 
 /**
  * @generated from message warren.v1.DeployStackRequest
@@ -563,7 +658,7 @@ export type DeployStackRequest = Message<"warren.v1.DeployStackRequest"> & {
  * Use `create(DeployStackRequestSchema)` to create a new message.
  */
 export const DeployStackRequestSchema: GenMessage<DeployStackRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 8);
+  messageDesc(file_warren_v1_stack, 10);
 
 /**
  * Identifies the value of a secret or a config.
@@ -587,7 +682,7 @@ export type ValueDigest = Message<"warren.v1.ValueDigest"> & {
  * Use `create(ValueDigestSchema)` to create a new message.
  */
 export const ValueDigestSchema: GenMessage<ValueDigest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 9);
+  messageDesc(file_warren_v1_stack, 11);
 
 /**
  * @generated from message warren.v1.DeployStackResponse
@@ -640,7 +735,7 @@ export type DeployStackResponse = Message<"warren.v1.DeployStackResponse"> & {
  * Use `create(DeployStackResponseSchema)` to create a new message.
  */
 export const DeployStackResponseSchema: GenMessage<DeployStackResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 10);
+  messageDesc(file_warren_v1_stack, 12);
 
 /**
  * @generated from message warren.v1.UploadStackValueRequest
@@ -672,7 +767,7 @@ export type UploadStackValueRequest = Message<"warren.v1.UploadStackValueRequest
  * Use `create(UploadStackValueRequestSchema)` to create a new message.
  */
 export const UploadStackValueRequestSchema: GenMessage<UploadStackValueRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 11);
+  messageDesc(file_warren_v1_stack, 13);
 
 /**
  * @generated from message warren.v1.UploadStackValueResponse
@@ -698,7 +793,7 @@ export type UploadStackValueResponse = Message<"warren.v1.UploadStackValueRespon
  * Use `create(UploadStackValueResponseSchema)` to create a new message.
  */
 export const UploadStackValueResponseSchema: GenMessage<UploadStackValueResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 12);
+  messageDesc(file_warren_v1_stack, 14);
 
 /**
  * @generated from message warren.v1.RollBackStackRequest
@@ -729,7 +824,7 @@ export type RollBackStackRequest = Message<"warren.v1.RollBackStackRequest"> & {
  * Use `create(RollBackStackRequestSchema)` to create a new message.
  */
 export const RollBackStackRequestSchema: GenMessage<RollBackStackRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 13);
+  messageDesc(file_warren_v1_stack, 15);
 
 /**
  * @generated from message warren.v1.RollBackStackResponse
@@ -763,7 +858,7 @@ export type RollBackStackResponse = Message<"warren.v1.RollBackStackResponse"> &
  * Use `create(RollBackStackResponseSchema)` to create a new message.
  */
 export const RollBackStackResponseSchema: GenMessage<RollBackStackResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 14);
+  messageDesc(file_warren_v1_stack, 16);
 
 /**
  * @generated from message warren.v1.DeleteStackRequest
@@ -803,7 +898,7 @@ export type DeleteStackRequest = Message<"warren.v1.DeleteStackRequest"> & {
  * Use `create(DeleteStackRequestSchema)` to create a new message.
  */
 export const DeleteStackRequestSchema: GenMessage<DeleteStackRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 15);
+  messageDesc(file_warren_v1_stack, 17);
 
 /**
  * @generated from message warren.v1.DeleteStackResponse
@@ -834,7 +929,7 @@ export type DeleteStackResponse = Message<"warren.v1.DeleteStackResponse"> & {
  * Use `create(DeleteStackResponseSchema)` to create a new message.
  */
 export const DeleteStackResponseSchema: GenMessage<DeleteStackResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 16);
+  messageDesc(file_warren_v1_stack, 18);
 
 /**
  * @generated from message warren.v1.ListStacksRequest
@@ -860,7 +955,7 @@ export type ListStacksRequest = Message<"warren.v1.ListStacksRequest"> & {
  * Use `create(ListStacksRequestSchema)` to create a new message.
  */
 export const ListStacksRequestSchema: GenMessage<ListStacksRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 17);
+  messageDesc(file_warren_v1_stack, 19);
 
 /**
  * @generated from message warren.v1.ListStacksResponse
@@ -884,7 +979,7 @@ export type ListStacksResponse = Message<"warren.v1.ListStacksResponse"> & {
  * Use `create(ListStacksResponseSchema)` to create a new message.
  */
 export const ListStacksResponseSchema: GenMessage<ListStacksResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 18);
+  messageDesc(file_warren_v1_stack, 20);
 
 /**
  * @generated from message warren.v1.GetStackRequest
@@ -901,7 +996,7 @@ export type GetStackRequest = Message<"warren.v1.GetStackRequest"> & {
  * Use `create(GetStackRequestSchema)` to create a new message.
  */
 export const GetStackRequestSchema: GenMessage<GetStackRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 19);
+  messageDesc(file_warren_v1_stack, 21);
 
 /**
  * @generated from message warren.v1.GetStackResponse
@@ -925,7 +1020,7 @@ export type GetStackResponse = Message<"warren.v1.GetStackResponse"> & {
  * Use `create(GetStackResponseSchema)` to create a new message.
  */
 export const GetStackResponseSchema: GenMessage<GetStackResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 20);
+  messageDesc(file_warren_v1_stack, 22);
 
 /**
  * @generated from message warren.v1.ListStackDeploysRequest
@@ -942,7 +1037,7 @@ export type ListStackDeploysRequest = Message<"warren.v1.ListStackDeploysRequest
  * Use `create(ListStackDeploysRequestSchema)` to create a new message.
  */
 export const ListStackDeploysRequestSchema: GenMessage<ListStackDeploysRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 21);
+  messageDesc(file_warren_v1_stack, 23);
 
 /**
  * @generated from message warren.v1.ListStackDeploysResponse
@@ -959,7 +1054,7 @@ export type ListStackDeploysResponse = Message<"warren.v1.ListStackDeploysRespon
  * Use `create(ListStackDeploysResponseSchema)` to create a new message.
  */
 export const ListStackDeploysResponseSchema: GenMessage<ListStackDeploysResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 22);
+  messageDesc(file_warren_v1_stack, 24);
 
 /**
  * @generated from message warren.v1.WatchStackRequest
@@ -976,7 +1071,7 @@ export type WatchStackRequest = Message<"warren.v1.WatchStackRequest"> & {
  * Use `create(WatchStackRequestSchema)` to create a new message.
  */
 export const WatchStackRequestSchema: GenMessage<WatchStackRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 23);
+  messageDesc(file_warren_v1_stack, 25);
 
 /**
  * @generated from message warren.v1.WatchStackResponse
@@ -1009,7 +1104,7 @@ export type WatchStackResponse = Message<"warren.v1.WatchStackResponse"> & {
  * Use `create(WatchStackResponseSchema)` to create a new message.
  */
 export const WatchStackResponseSchema: GenMessage<WatchStackResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_stack, 24);
+  messageDesc(file_warren_v1_stack, 26);
 
 /**
  * @generated from enum warren.v1.StackObjectKind
