@@ -1,6 +1,6 @@
 #!/bin/bash
 # Builds the layer of a container image with PostgreSQL, from Debian's packages: the server, psql,
-# pgbench, pg_amcheck, a shell, and the libraries that they need. The tests store real databases with it.
+# pgbench, pg_amcheck, pg_dump, a shell, and their libraries. The tests store real databases with it.
 #
 # It is built once and kept outside the checkout, like the machines' root file system, in which the
 # packages are unpacked for the purpose.
@@ -52,7 +52,7 @@ if ! chroot "$work/root" sh -ec 'cd /tmp
 fi
 
 # Copy the programs with their libraries. Without LLVM's library, queries are just not compiled.
-programs="$(cd "$work/root" && ls usr/lib/postgresql/15/bin/{initdb,postgres,psql,pgbench,pg_ctl,pg_amcheck,pg_isready}) usr/bin/dash usr/bin/cat usr/bin/sleep usr/bin/locale"
+programs="$(cd "$work/root" && ls usr/lib/postgresql/15/bin/{initdb,postgres,psql,pgbench,pg_ctl,pg_amcheck,pg_isready,pg_dump,pg_restore}) usr/bin/dash usr/bin/cat usr/bin/sleep usr/bin/locale"
 # shellcheck disable=SC2086 # one word for each program
 needed=$(chroot "$work/root" ldd $(printf '/%s ' $programs))
 if grep 'not found' <<<"$needed" >&2; then
@@ -69,7 +69,7 @@ mkdir -p etc tmp run/postgresql var/lib/postgresql/data
 ln -s ../run var/run
 ln -s dash usr/bin/sh
 [ -e bin ] || ln -s usr/bin bin
-ln -s ../lib/postgresql/15/bin/{initdb,postgres,psql,pgbench,pg_ctl,pg_amcheck,pg_isready} usr/bin/
+ln -s ../lib/postgresql/15/bin/{initdb,postgres,psql,pgbench,pg_ctl,pg_amcheck,pg_isready,pg_dump,pg_restore} usr/bin/
 printf 'root:x:0:0:root:/:/bin/sh\npostgres:x:999:999::/var/lib/postgresql:/bin/sh\n' >etc/passwd
 printf 'root:x:0:\npostgres:x:999:\n' >etc/group
 cat >usr/bin/start <<'START'

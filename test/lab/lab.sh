@@ -66,7 +66,7 @@ isolate() {
 	done
 	for variable in $(compgen -e); do
 		case ${variable^^} in
-		*_PROXY | WARREN_CONTEXT | WARREN_HOST | WARREN_*SOCKET | DOCKER_HOST | DOCKER_CONTEXT) unset "$variable" ;;
+		*_PROXY | AWS_* | WARREN_CONTEXT | WARREN_HOST | WARREN_*SOCKET | DOCKER_HOST | DOCKER_CONTEXT) unset "$variable" ;;
 		esac
 	done
 	set -a
@@ -85,6 +85,7 @@ Its network has the machines m1, m2 and m3 (\$M1...), and no route to anywhere e
   machine kill|boot|shutdown M    cut the power, power on, power off cleanly
   machine partition|heal M        disconnect the network cable, connect it again
   \$HELLO:1 \$HELLO:2 \$HELLO:checked \$POSTGRES \$APPS \$ETCD    images in \$REGISTRY
+  --to s3://backups/shop --s3-endpoint \$S3    a target for backups; its keys are in the environment
 
 END
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -168,6 +169,13 @@ func killCgroups(name string) error {
 	if err != nil {
 		return err
 	}
+	// In cgroup v1, a frozen process ends only after it is thawed. An agent can freeze its tasks until
+	// it is killed itself.
+	killed := make(chan struct{})
+	var thawing sync.WaitGroup
+	defer thawing.Wait()
+	defer close(killed)
+	thawing.Go(func() { keepThawed(filepath.Join("/sys/fs/cgroup/freezer", cgroupBase, name), killed) })
 	for root := range roots {
 		dir := filepath.Join(root, cgroupBase, name)
 		for {
@@ -186,6 +194,24 @@ func killCgroups(name string) error {
 		}
 	}
 	return nil
+}
+
+// keepThawed thaws the cgroups below dir repeatedly, until `done` is closed.
+func keepThawed(dir string, done <-chan struct{}) {
+	for {
+		select {
+		case <-done:
+			return
+		case <-time.After(100 * time.Millisecond):
+		}
+		// Errors mean that a cgroup was removed, or that the host has cgroup v2.
+		_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
+			if filepath.Base(path) == "freezer.state" {
+				_ = os.WriteFile(path, []byte("THAWED"), 0)
+			}
+			return nil
+		})
+	}
 }
 
 // removeCgroups removes the cgroups with this name in all hierarchies. They must contain no

@@ -20,12 +20,13 @@ import (
 	"github.com/cuemby/warren/test/machine"
 )
 
-// equip adds to a running cluster what every lab has: the images, warren-ingress, and the folder
-// "shell" with the files that lab.sh needs to enter the lab.
+// equip adds to a running cluster what every lab has: the images, warren-ingress, an S3 server, and
+// the folder "shell" with the files that lab.sh needs to enter the lab.
 func equip(ctx context.Context, lab *machine.Lab) error {
 	fmt.Fprintln(os.Stderr, "lab: adding warren-ingress and the test images")
 	group, equipping := errgroup.WithContext(ctx)
 	group.Go(func() error { return pushImages(equipping, lab) })
+	group.Go(func() error { return lab.StartS3(equipping, ".") })
 	for _, m := range lab.Machines() {
 		group.Go(func() error { return cluster.StartIngress(equipping, m) })
 	}
@@ -90,6 +91,10 @@ func writeShellFiles(lab *machine.Lab) error {
 		"POSTGRES=" + lab.Registry() + "/postgres:15",
 		"APPS=" + lab.Registry() + "/apps:1",
 		"ETCD=" + lab.Registry() + "/etcd:3",
+		"S3=" + machine.S3Endpoint,
+		"BUCKET=" + lab.Bucket(),
+		"AWS_ACCESS_KEY_ID=" + machine.S3User,
+		"AWS_SECRET_ACCESS_KEY=" + machine.S3Password,
 	}
 	for _, m := range lab.Machines() {
 		variables = append(variables, strings.ToUpper(m.Name())+"="+m.IP().String())
