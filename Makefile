@@ -92,6 +92,7 @@ lab: ## Open a shell in the network of a cluster of three machines, which stays 
 lab-rm: ## Remove a lab (NAME=)
 	@./test/lab/lab.sh remove
 # lab.sh makes these targets only if the lab is not up.
+holder-lab: bin/warren-restic
 holder-lab holder-demo: images build
 	@$(COMPILE) -o build/$(@:holder-%=%) ./test/$(@:holder-%=%)
 
@@ -123,7 +124,7 @@ test-kernel-amd64: host-packages bin/gotestsum
 	@bin/gotestsum --format testname --raw-command -- go tool test2json -t -p test/kernel \
 		build/test-kernel -run '$(RUN)' -image "$$(./test/kernel/diskimage.sh --path)"
 
-bench: setup build ## Measure the speed (RUN=regexp or RUN=. for all benchmarks, LOAD=60s, SWARM=1 beside Docker Swarm, COMPARE=commit); also writes build/bench.json
+bench: setup build bin/warren-restic ## Measure the speed (RUN=regexp or RUN=. for all benchmarks, LOAD=60s, SWARM=1 beside Docker Swarm, COMPARE=commit); also writes build/bench.json
 	@$(COMPILE) -o build/bench ./test/bench
 	@$(if $(SWARM),$(SUDO) ./test/bench/swarmroot.sh)
 	@$(if $(COMPARE),./test/bench/compare.sh '$(COMPARE)') $(SUDO) ./build/bench -run '$(if $(filter-out file,$(origin RUN)),$(RUN))' $(if $(LOAD),-load $(LOAD)) \

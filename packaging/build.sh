@@ -42,6 +42,7 @@ Format: https://www.debian.org/doc/packaging-manuals/copyright-format/1.0/
 Upstream-Name: Warren
 Source: https://github.com/cuemby/warren
 Comment: The licenses of the linked Go modules are in THIRD-PARTY.gz beside this file.
+ In warren-agent and warren-manager, it also has the license of restic (BSD-2-Clause).
 
 Files: *
 Copyright: $(date -u -d "@$SOURCE_DATE_EPOCH" +%Y) Cuemby and the authors of Warren
@@ -92,8 +93,12 @@ done
 nfpm_package() {
 	"$NFPM" package "$@" >"$WORK/nfpm" || { cat "$WORK/nfpm" >&2; return 1; }
 }
+restic_notices=$(packaging/notices.sh "$BIN/warren-restic")
 for package in warren-manager warren-agent warren-ingress warren-mirror warrenctl; do
-	packaging/notices.sh "$BIN/$package" | gzip -9n >"$WORK/notices/$package.gz"
+	{
+		packaging/notices.sh "$BIN/$package"
+		! grep -q warren-restic "packaging/$package.yaml" || printf '\n%s\n' "$restic_notices"
+	} | gzip -9n >"$WORK/notices/$package.gz"
 	# nfpm replaces variables only in some fields.
 	format=$(cat "$documents/${package#warren-}.format" 2>/dev/null || true) # of the data that the daemon writes
 	sed -e "s|\${WORK}|$WORK|g" -e "s|\${FORMAT}|$format|" -e "s|\${BIN}|$BIN|g" -e "s|\${RELEASE}|$RELEASE|" -e "s|^rpm:|deb: {compression: $compression}\nrpm:\n  compression: $compression|" -e "s|>= \${VERSION}|>= $VERSION|" -e "/build.sh puts them here/r $WORK/pages" "packaging/$package.yaml" >"$WORK/$package.yaml"

@@ -8,7 +8,7 @@ echo "$(basename "$program") contains these modules, under these licenses."
 cache=$(go env GOMODCACHE)
 # The first column becomes the module's folder, in which "!a" stands for "A":
 # https://go.dev/ref/mod#module-cache
-modules=$(go version -m "$program" | awk '$1 == "dep" { print $2 "@" $3, $2, $3 }' |
+modules=$(go version -m "$program" | awk '$1 == "dep" || $1 == "mod" && $2 != "github.com/cuemby/warren" { print $2 "@" $3, $2, $3 }' |
 	sed ':a; s/^\([^ ]*\)\([A-Z]\)/\1!\l\2/; ta')
 while read -r folder module version; do
 	found=("$cache/$folder"/@(license|licence|copying|notice)*)

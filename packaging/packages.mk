@@ -14,7 +14,7 @@ install: packages ## Make the packages for this machine, install them, and make 
 
 # If this machine cannot run Warren, "make install" stops before it builds anything.
 ifneq ($(filter install,$(MAKECMDGOALS)),)
-build with-dashboard bin/nfpm $(PAGE)/node_modules: | installable
+build with-dashboard bin/nfpm bin/warren-restic $(PAGE)/node_modules: | installable
 endif
 installable:
 	@./packaging/install.sh --check
@@ -47,9 +47,9 @@ with-dashboard: $(after-setup)
 endif
 
 # Go touches the programs in every build. This file changes only if the packages would change.
-build/inputs: with-dashboard bin/nfpm
+build/inputs: with-dashboard bin/nfpm bin/warren-restic
 	@mkdir -p build && ln -sfn ../bin build/bin-$(HOST)
-	@{ for program in $(PROGRAMS) nfpm; do go tool buildid bin/$$program; done; \
+	@{ for program in $(PROGRAMS) warren-restic nfpm; do go tool buildid bin/$$program; done; \
 		find packaging systemd LICENSE $(wildcard cmd/*/documents.go) -type f | LC_ALL=C sort | xargs sha256sum; } >$@.new
 	@if cmp -s $@.new $@; then rm $@.new; else mv $@.new $@; fi
 
@@ -102,7 +102,7 @@ build/apt-%.done: test/released/packages.sh packaging/apt-repo.sh | build/inputs
 
 # Compiles the programs if they are for another architecture, and packs them: architecture, folder.
 define build-packages
-	$(if $(filter-out $(HOST),$(1)),$(call compile-programs,$(1),build/bin-$(1)/);) \
+	$(if $(filter-out $(HOST),$(1)),$(call compile-programs,$(1),build/bin-$(1)/); ./tools/restic/build.sh $(1) build/bin-$(1)/warren-restic;) \
 	$(call with-identity,$(VERSION)) ./packaging/build.sh $(1) build/bin-$(1) build/documents $(2)
 endef
 

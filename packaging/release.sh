@@ -43,6 +43,7 @@ for platform; do
 	bin=$work/bin/$os-$arch programs=(./cmd/warrenctl)
 	[ "$os" != linux ] || programs+=(./cmd/warren-{manager,agent,ingress,mirror})
 	GOOS=$os GOARCH=$arch GOGC=400 flock . go build -ldflags "$LDFLAGS" -o "$bin/" "${programs[@]}"
+	[ "$os" != linux ] || tools/restic/build.sh "$arch" "$bin/warren-restic"
 	[ "$os" != linux ] || packaging/build.sh "$arch" "$bin" "$documents" "$files"
 
 	name=warrenctl_${VERSION#v}_${os}_$arch

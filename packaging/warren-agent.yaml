@@ -20,6 +20,7 @@ recommends: [warrenctl]
 umask: 0o022
 contents:
   - {src: "${BIN}/warren-agent", dst: /usr/bin/warren-agent, expand: true, file_info: {mode: 0755}}
+  - {src: "${BIN}/warren-restic", dst: /usr/libexec/warren-agent/restic, expand: true, file_info: {mode: 0755}}
   - {src: "${WORK}/agent.yaml", dst: /etc/warren/agent.yaml, expand: true, type: config|noreplace, file_info: {mode: 0644}}
   - {src: packaging/needrestart.conf, dst: /etc/needrestart/conf.d/warren.conf, type: config, packager: deb, file_info: {mode: 0644}}
   - {src: systemd/warren-agent.service, dst: /usr/lib/systemd/system/warren-agent.service, file_info: {mode: 0644}}
@@ -42,6 +43,7 @@ contents:
   - {dst: /etc/warren, type: dir, packager: rpm, file_info: {mode: 0755}}
   - {dst: /usr/share/warren, type: dir, packager: rpm, file_info: {mode: 0755}}
   - {dst: /usr/share/warren/hooks, type: dir, packager: rpm, file_info: {mode: 0755}}
+  - {dst: /usr/libexec/warren-agent, type: dir, packager: rpm, file_info: {mode: 0755}}
   - {dst: /usr/share/doc/warren-agent, type: dir, packager: rpm, file_info: {mode: 0755}}
   - {dst: /usr/share/licenses/warren-agent, type: dir, packager: rpm, file_info: {mode: 0755}}
   - {src: LICENSE, dst: /usr/share/licenses/warren-agent/LICENSE, type: license, packager: rpm, file_info: {mode: 0644}}

@@ -21,6 +21,7 @@ recommends: [warrenctl]
 umask: 0o022
 contents:
   - {src: "${BIN}/warren-manager", dst: /usr/bin/warren-manager, expand: true, file_info: {mode: 0755}}
+  - {src: "${BIN}/warren-restic", dst: /usr/libexec/warren-manager/restic, expand: true, file_info: {mode: 0755}}
   - {src: "${WORK}/manager.yaml", dst: /etc/warren/manager.yaml, expand: true, type: config|noreplace, file_info: {mode: 0644}}
   - {src: systemd/warren-manager.service, dst: /usr/lib/systemd/system/warren-manager.service, file_info: {mode: 0644}}
   - {src: systemd/warren-manager.sysusers, dst: /usr/lib/sysusers.d/warren-manager.conf, file_info: {mode: 0644}}
@@ -35,6 +36,7 @@ contents:
   # dpkg creates folders and removes empty ones. rpm does this only for folders that belong to a
   # package.
   - {dst: /etc/warren, type: dir, packager: rpm, file_info: {mode: 0755}}
+  - {dst: /usr/libexec/warren-manager, type: dir, packager: rpm, file_info: {mode: 0755}}
   - {dst: /usr/share/doc/warren-manager, type: dir, packager: rpm, file_info: {mode: 0755}}
   - {dst: /usr/share/licenses/warren-manager, type: dir, packager: rpm, file_info: {mode: 0755}}
   - {src: LICENSE, dst: /usr/share/licenses/warren-manager/LICENSE, type: license, packager: rpm, file_info: {mode: 0644}}

@@ -27,7 +27,7 @@ test-change: can-run queue-program ## Run the checks that cover the changes sinc
 test-list: queue-program ## Print the queue of checks, and when each last passed (RUN=regexp, BASE=commit)
 	@$(call queue,$(SELECTION) -list $(if $(filter-out file,$(origin BASE)),-base $(call quoted,BASE)))
 
-e2e: can-run setup with-dashboard bin/gotestsum bin/pebble ## Run the scripts in test/e2e/scripts whose name matches RUN=regexp
+e2e: can-run setup with-dashboard bin/gotestsum bin/pebble bin/warren-restic ## Run the scripts in test/e2e/scripts whose name matches RUN=regexp
 	@[[ ! tools-crun =~ $$(echo '$(RUN)') ]] || $(SUDO) ./test/machine/toolsimage.sh
 	@bin/gotestsum --format testname -- -count 1 -timeout 60m $(TEST_EXEC) ./test/e2e -run 'TestEndToEndScripts/$(RUN)'
 
@@ -43,7 +43,7 @@ drill: can-run drill-program ## Disturb a real application at random, and check 
 test-drill: drill-program
 	@$(SUDO) ./build/drill -minutes 3 -seed $$(cksum <<<'$(COMMIT)' | cut -c1-6)
 
-drill-program: setup with-dashboard
+drill-program: setup with-dashboard bin/warren-restic
 	@$(SUDO) ./test/image/postgres.sh
 	@$(SUDO) ./test/image/etcd.sh
 	@$(COMPILE) -o build/drill ./test/drill
@@ -59,7 +59,7 @@ test-demo: demo-setup with-dashboard
 # Many packages mostly wait for the kernel or for timers, so more of them run than there are
 # processors. With -short, slow tests run a short form; the queue runs all tests in full, with the
 # race detector.
-test-units: setup with-dashboard bin/gotestsum
+test-units: setup with-dashboard bin/warren-restic bin/gotestsum
 	@RAPID_SEED=$(SEED) bin/gotestsum --format pkgname-and-test-fails --format-hide-empty-pkg --jsonfile build/tests/units.json \
 		-- -short $(if $(filter 0,$(SEED)),-count 1) -p $$(($$(nproc) + 2)) -vet=off -timeout 15m $(TEST_EXEC) $(UNITS)
 	@echo "The 20 slowest tests:"
@@ -86,7 +86,7 @@ for-compose: setup bin/docker-compose
 	@WARREN_TEST_DEBIAN=trixie $(SUDO) ./test/bench/swarmroot.sh
 for-debian13:
 	@WARREN_TEST_DEBIAN=trixie ./test/setup.sh --machines
-for-race: setup with-dashboard
+for-race: setup with-dashboard bin/warren-restic
 	@GOGC=400 CGO_ENABLED=1 go list $(RACE) -export ./... >/dev/null
 for-kernel: SETUP := --kernel
 for-kernel: setup
@@ -101,7 +101,7 @@ queue-program:
 can-run:
 	@./test/machine/check.sh
 ifneq ($(filter demo picture e2e bench drill compare,$(MAKECMDGOALS)),)
-setup build $(PAGE)/node_modules bin/gotestsum bin/pebble bin/docker-compose: | can-run
+setup build $(PAGE)/node_modules bin/gotestsum bin/pebble bin/warren-restic bin/docker-compose: | can-run
 endif
 
 # Test binaries are compiled by whoever calls make, and run as root.

@@ -54,6 +54,10 @@ func (i inventory) addProgram(file, version string) error {
 		return err
 	}
 	name := path.Base(info.Path)
+	if name == "restic" {
+		version = info.Main.Version
+		i.add(name, library("golang", info.Main.Path, version))
+	}
 	i.add("warren", component{"application", name, name, version, ""})
 	i.add(name, library("golang", "stdlib", strings.TrimPrefix(info.GoVersion, "go")))
 	for _, module := range info.Deps {

@@ -22,6 +22,7 @@ git worktree add --quiet --detach "$tree" "$commit"
 # Older commits have the page in the second folder.
 echo "Building commit $(basename "$tree")"
 if ! { make -C "$tree" --old-file=internal/{webui,dashboard}/dist/index.html build &&
+	{ ! grep -q '^bin/warren-restic:' "$tree/Makefile" || make -C "$tree" bin/warren-restic; } &&
 	go build -C "$tree" -o build/bench ./test/bench; } >"$parent/log" 2>&1; then
 	tail -n 20 "$parent/log" >&2
 	echo "make bench: commit $wanted cannot be built: choose another one" >&2

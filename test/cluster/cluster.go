@@ -59,6 +59,14 @@ func Addr(manager *machine.Machine) string {
 	return net.JoinHostPort(manager.IP().String(), managerPort)
 }
 
+// WithRestic returns Programs, and restic if binDir has it. The demo does not build restic.
+func WithRestic(binDir string) []string {
+	if _, err := os.Stat(filepath.Join(binDir, "warren-restic")); err != nil {
+		return Programs
+	}
+	return append([]string{"warren-restic"}, Programs...)
+}
+
 // CheckBinaries checks that binDir contains all of Warren's programs. The machines use the programs
 // in this folder. If a program is missing, the error tells the user what to do.
 func CheckBinaries(binDir string) error {

@@ -78,7 +78,7 @@ func prepare(t *testing.T) (ctx context.Context, binDir string) {
 	// The test machines run copies of the programs. So a build during the test does not change the
 	// programs under test.
 	binDir = t.TempDir()
-	for _, program := range cluster.Programs {
+	for _, program := range cluster.WithRestic(built) {
 		if err := copyProgram(filepath.Join(binDir, program), filepath.Join(built, program)); err != nil {
 			t.Fatal(err)
 		}

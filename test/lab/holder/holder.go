@@ -36,7 +36,7 @@ func Hold(ctx context.Context, name, programs string, start func(context.Context
 		return err
 	}
 	defer func() { err = errors.Join(err, lab.Close()) }()
-	if err := lab.CopyPrograms(cluster.Programs...); err != nil {
+	if err := lab.CopyPrograms(cluster.WithRestic(programs)...); err != nil {
 		return fmt.Errorf("copy the binaries: %w", err)
 	}
 	if err := start(ctx, lab); err != nil {
