@@ -72,6 +72,12 @@ func (c *Client) Fill(ctx context.Context, id, source string) error {
 	return c.run(ctx, id, job{Kind: fillJob, Source: source}, &lastAnswer{})
 }
 
+// Stage carries out a step of a stack's restore. The new files are in the volume's own file system, so the
+// other node can finish the restore after a takeover.
+func (c *Client) Stage(ctx context.Context, s volumes.Staging, step volumes.StagingStep) error {
+	return c.run(ctx, s.VolumeID, job{Kind: stageJob, Staging: s, Step: step}, &lastAnswer{})
+}
+
 // Sizes returns the used space in the file systems of volumes. It omits volumes that are not
 // mounted or are frozen.
 func (c *Client) Sizes(ctx context.Context, ids []string) (sizes []*warrenv1.VolumeSize) {

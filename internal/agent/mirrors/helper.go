@@ -32,6 +32,9 @@ type job struct {
 	// Name and Replace are those of a WriteVolumePurpose.
 	Name    string
 	Replace bool
+	// Staging and Step are the arguments of Client.Stage.
+	Staging volumes.Staging
+	Step    volumes.StagingStep
 }
 
 type jobKind int
@@ -39,6 +42,7 @@ type jobKind int
 const (
 	prepareJob jobKind = iota + 1
 	fillJob
+	stageJob
 	readJob
 	writeJob
 	importJob
@@ -80,6 +84,13 @@ func (j job) run(ctx context.Context, s helperproc.Stream) error {
 		return s.Send(volumeData(&warrenv1.VolumeData{Files: 1}))
 	case fillJob:
 		return volume.Fill(func(to string) error { return copyfs.CopyDir(to, j.Source, copyfs.WithAllowXAttrErrors()) })
+	case stageJob:
+		if j.Step == volumes.StagingFinish { // an interrupted Fill must not continue in the new files
+			if _, err := volume.Prepare(); err != nil {
+				return err
+			}
+		}
+		return volume.Staging(j.Staging).Do(ctx, j.Step)
 	case readJob:
 		return files.Read(ctx, &warrenv1.ReadVolumePurpose{}, s)
 	case writeJob:

@@ -338,7 +338,7 @@ func (s *Store) deleteNamed(id string, wanted func() bool) error {
 		s.record(id, nil, "")
 		err = syncPath(s.volumes, unix.Fsync)
 	}
-	if err = errors.Join(err, os.RemoveAll(dir)); err != nil {
+	if err = errors.Join(err, os.RemoveAll(dir), s.removeStaging(v)); err != nil {
 		return fmt.Errorf("delete volume %s: %w", id, err)
 	}
 	return nil

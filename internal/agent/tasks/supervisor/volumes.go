@@ -4,6 +4,7 @@ import (
 	"context"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -56,14 +57,24 @@ func writtenFiles(a *warrenv1.Assignment) []string {
 // AwaitLostUsers waits until the programs of lost tasks no longer use a volume. For the managers,
 // these tasks have already ended. AwaitLostUsers fails with the cause of ctx if ctx ends first.
 func (s *Supervisor) AwaitLostUsers(ctx context.Context, volumeID string) error {
-	for _, t := range s.lostTasks(func(a *warrenv1.Assignment) bool {
+	return s.awaitLost(ctx, func(a *warrenv1.Assignment) bool {
 		for _, v := range a.GetVolumes() {
 			if v.GetMeta().GetId() == volumeID {
 				return true
 			}
 		}
 		return false
-	}) {
+	})
+}
+
+// AwaitLostWriters is like AwaitLostUsers, for the tasks that write to a path of the node, or below it.
+func (s *Supervisor) AwaitLostWriters(ctx context.Context, path string) error {
+	below := func(written string) bool { return strings.HasPrefix(written+"/", filepath.Clean(path)+"/") }
+	return s.awaitLost(ctx, func(a *warrenv1.Assignment) bool { return slices.ContainsFunc(writtenFiles(a), below) })
+}
+
+func (s *Supervisor) awaitLost(ctx context.Context, matches func(*warrenv1.Assignment) bool) error {
+	for _, t := range s.lostTasks(matches) {
 		select {
 		case <-t.stopped:
 		case <-ctx.Done():

@@ -192,6 +192,12 @@ func reserve(disk *unix.Statfs_t) uint64 {
 	return min(disk.Blocks/20*uint64(disk.Bsize), freeBytes)
 }
 
+// LacksRoom reports whether another writer must stop, by the same rule as Extract.
+func LacksRoom(dir string, written int64) bool {
+	var disk unix.Statfs_t
+	return written >= checkedBytes && unix.Statfs(dir, &disk) == nil && disk.Bavail*uint64(disk.Bsize) < reserve(&disk)
+}
+
 // write writes a part of a file. It fails with ENOSPC if the disk becomes too full.
 func (x *extractor) write(file *os.File, b []byte, at int64) error {
 	if _, err := file.WriteAt(b, at); err != nil {

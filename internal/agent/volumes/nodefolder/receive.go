@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/containerd/continuity/sysx"
@@ -40,9 +41,9 @@ func Occupied(path string) (bool, error) {
 		return false, err
 	}
 	defer dir.Close()
-	names, err := dir.Readdirnames(3)
+	names, err := dir.Readdirnames(4)
 	for _, name := range names {
-		if name != arriving && name != lostFound {
+		if name != arriving && name != lostFound && !strings.HasPrefix(name, StagedPrefix) {
 			return true, nil
 		}
 	}
