@@ -125,6 +125,9 @@ func (o operator) checkChange(then state.Snapshot, change state.Change) error {
 		if err := o.checkBackupSecrets(before.GetSpec(), after.GetSpec()); err != nil {
 			return err
 		}
+		if err := o.checkStackBackup(before.GetSpec().GetStackBackup(), after.GetSpec().GetStackBackup()); err != nil {
+			return err
+		}
 		sameLabels := maps.Equal(before.GetSpec().GetLabels(), after.GetSpec().GetLabels())
 		was, is := scheduleProgram(before), scheduleProgram(after)
 		same := sameLabels && keepsProgram(before.GetSpec().GetJob(), after.GetSpec().GetJob())
@@ -185,8 +188,8 @@ func (o operator) checkNewValue(secret *warrenv1.Secret) error {
 	if secret.GetSpec().GetKind() == specs.FilesKind {
 		what, value = secret.GetSpec().GetLabels()[specs.FilesPathLabel], "these files"
 	}
-	if schedule := o.clusterBackupWith(id); schedule != "" {
-		return refusal.Errorf(refusal.Forbidden, "%s protects the backups of the cluster (schedule %s): only an admin can change it", what, schedule)
+	if schedule := o.reservedBackupWith(id); schedule != "" {
+		return refusal.Errorf(refusal.Forbidden, "%s protects the backups of %s: only an admin can change it", what, schedule)
 	}
 	for _, p := range o.usersOf(reach.Secret, id) {
 		if why := o.moreRights(p.program, p.receives(id)); why != "" {
@@ -216,12 +219,28 @@ func (o operator) callsAsOther(task *warrenv1.TaskSpec, author string) bool {
 		specs.DockerAccess(task.GetContainer(), false) != warrenv1.DockerSocket_DOCKER_SOCKET_UNSPECIFIED
 }
 
-// clusterBackupWith returns the name of a schedule whose backups of the cluster use the secret, or
-// "".
-func (o operator) clusterBackupWith(id string) string {
+// checkStackBackup refuses to choose the target or the passphrase of a stack's backups if host access is
+// reserved. The backups contain the folders and secrets of all services, also of those that an admin
+// adds later.
+func (o operator) checkStackBackup(before, after *warrenv1.ScheduledStackBackup) error {
+	if !o.reserved || proto.Equal(before.GetBackup(), after.GetBackup()) {
+		return nil
+	}
+	clause, whom := o.reservation()
+	return refusal.Errorf(refusal.Forbidden, "backups of stack %s can contain folders of the nodes, so their target gets host access, %s: "+
+		"ask %s to run the command", after.GetStack(), clause, whom)
+}
+
+// reservedBackupWith describes backups that use the secret, and that only admins may read. It returns ""
+// if there are none.
+func (o operator) reservedBackupWith(id string) string {
 	for schedule := range o.Schedules() {
-		if schedule.GetSpec().GetClusterBackup() != nil && needsSecret(schedule.GetSpec(), id) {
-			return schedule.GetSpec().GetName()
+		switch spec := schedule.GetSpec(); {
+		case !needsSecret(spec, id):
+		case spec.GetClusterBackup() != nil:
+			return "the cluster (schedule " + spec.GetName() + ")"
+		case spec.GetStackBackup() != nil && o.Cluster().GetSpec().GetReserveHostAccess():
+			return "a stack (schedule " + spec.GetName() + ")"
 		}
 	}
 	return ""
@@ -231,8 +250,9 @@ func (o operator) clusterBackupWith(id string) string {
 // operator could choose an S3 server that receives a part of it.
 func (o operator) checkBackupSecrets(before, after *warrenv1.ScheduleSpec) error {
 	for id := range specs.ScheduleSecrets(after) {
-		if schedule := o.clusterBackupWith(id); schedule != "" && !needsSecret(before, id) {
-			return refusal.Errorf(refusal.Forbidden, "%s protects the backups of the cluster (schedule %s): only an admin can use it for other backups; choose another secret", strings.Replace(id, "/", " ", 1), schedule)
+		if schedule := o.reservedBackupWith(id); schedule != "" && !needsSecret(before, id) {
+			return refusal.Errorf(refusal.Forbidden, "%s protects the backups of %s: only an admin can use it for other backups; choose another secret",
+				strings.Replace(id, "/", " ", 1), schedule)
 		}
 	}
 	return nil

@@ -23,7 +23,8 @@ import (
 // contains a message has a property if one of the message's fields has it.
 const fieldClasses = `
 ServiceSpec       name labels replicated global replicated_job global_job task! placement update rollback
-ServiceSpec       networks endpoint | node_loss depends_on job routes alerts auto_update shared_auths
+ServiceSpec       networks endpoint | node_loss depends_on job routes alerts auto_update shared_auths backup
+ServiceBackup     | command restore_command command_mounts file_mounts skipped_mounts
 ReplicatedMode    replicas |
 ReplicatedJobMode replicas max_concurrent |
 JobPolicy         | timeout keep

@@ -257,6 +257,9 @@ func (d *decision) forget() {
 			ended++
 		}
 		if run.GetState() == warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_COMPLETE {
+			if success != nil {
+				success.Saved = nil // only the list of the last backup is needed
+			}
 			success = run
 		}
 	}

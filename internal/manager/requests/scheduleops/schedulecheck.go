@@ -11,6 +11,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests/serviceops"
 	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/cron"
 	"github.com/cuemby/warren/internal/model/reason"
@@ -46,6 +47,8 @@ func CheckSchedule(ctx context.Context, s state.Snapshot, spec *warrenv1.Schedul
 		return checkScheduledJob(s, spec, read)
 	case spec.GetClusterBackup() != nil:
 		return checkScheduledBackup(s, spec.GetClusterBackup(), "spec.cluster_backup")
+	case spec.GetStackBackup() != nil:
+		return checkStackBackup(s, spec)
 	}
 	if name := spec.GetVolumeBackup().GetVolume(); s.VolumeByName(name) == nil {
 		return refusal.Invalid(reason.NewProblem("volume.missing", fmt.Sprintf("volume %s does not exist: `warrenctl volume ls` lists the volumes", name), "spec.volume_backup.volume"))
@@ -85,6 +88,8 @@ func scheduledAction(spec *warrenv1.ScheduleSpec) string {
 		return "backups of the cluster"
 	case spec.GetVolumeBackup() != nil:
 		return "backups of a volume"
+	case spec.GetStackBackup() != nil:
+		return "backups of stack " + spec.GetStackBackup().GetStack()
 	}
 	return "jobs"
 }
@@ -121,6 +126,38 @@ func checkScheduledJob(s state.Snapshot, spec *warrenv1.ScheduleSpec, read func(
 	}
 	_, err := serviceops.Admit(s, state.New(time.Now()), nil, job)
 	return refusal.In("spec.job", err)
+}
+
+// checkStackBackup checks a schedule that backs up a stack. Neither the schedule nor its secrets may belong
+// to a stack: they are needed to restore a stack that was removed.
+func checkStackBackup(s state.Snapshot, spec *warrenv1.ScheduleSpec) error {
+	const path = "spec.stack_backup"
+	b := spec.GetStackBackup()
+	var broken []reason.Problem
+	add := func(field, format string, args ...any) {
+		broken = append(broken, reason.NewProblem("schedule.stack_backup", fmt.Sprintf(format, args...), field))
+	}
+	for _, p := range specs.CheckStackBackup(b) {
+		add(path+"."+p.Field, "%s", p.Message)
+	}
+	if scope.StackOf(spec) != "" {
+		add("spec.labels", "a schedule that backs up a stack cannot belong to a stack: create it with `warrenctl stack backup`")
+	}
+	if spec.GetOverlap() > warrenv1.OverlapPolicy_OVERLAP_POLICY_SKIP {
+		add("spec.overlap", "must be skip, because a stack has one backup at a time")
+	}
+	if s.Stack(b.GetStack()) == nil && s.Schedule(spec.GetName()) == nil {
+		add(path+".stack", "stack %s does not exist: `warrenctl stack ls` lists the stacks", b.GetStack())
+	}
+	for id := range specs.BackupSecrets(spec) {
+		if secret := s.Secret(id).GetSpec(); scope.StackOf(secret) != "" {
+			add(path+".backup", "secret %s would be deleted with its stack: choose a secret that belongs to no stack", secret.GetName())
+		}
+	}
+	if len(broken) > 0 {
+		return refusal.Invalid(broken...)
+	}
+	return checkScheduledBackup(s, b.GetBackup(), path+".backup")
 }
 
 // checkScheduledBackup checks the settings of backups that are in the field `path` of the request.

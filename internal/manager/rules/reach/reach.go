@@ -93,7 +93,11 @@ func (l *list) backup(spec *warrenv1.ScheduleSpec) {
 	if b == nil {
 		return
 	}
-	l.add(Backup, b.GetTo(), fmt.Sprintf("backups of volume %s to %s %s", volume, b.GetTo(), b.GetS3().GetEndpoint()))
+	what := "volume " + volume
+	if stack := spec.GetStackBackup().GetStack(); stack != "" {
+		what = "stack " + stack
+	}
+	l.add(Backup, b.GetTo(), fmt.Sprintf("backups of %s to %s %s", what, b.GetTo(), b.GetS3().GetEndpoint()))
 	l.secret(warrenv1.SecretKind_SECRET_KIND_SECRET, b.GetPassphraseSecret(), Indirect)
 	l.secret(warrenv1.SecretKind_SECRET_KIND_SECRET, b.GetS3().GetCredentialsSecret(), Indirect)
 	if volume != "" {

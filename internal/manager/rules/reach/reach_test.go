@@ -24,6 +24,7 @@ ScheduledVolumeBackup node
 S3Settings            region
 ServiceSpec           name alerts
 Placement             constraints spread platforms image_platforms
+ServiceBackup         command restore_command command_mounts file_mounts skipped_mounts
 AutoUpdate            window pinned_image
 ContainerSpec         command args env workdir user groups hostname domainname labels cap_drop sysctls
 ContainerSpec         stop_signal cpuset
@@ -62,6 +63,7 @@ var skipped = map[string]string{
 var surroundings = map[protoreflect.Name]string{
 	"Mount":                 `{"type": "MOUNT_TYPE_VOLUME", "source": "data"}`,
 	"ForwardAuth":           `{"backend": {"service": "gate"}}`,
+	"ScheduledStackBackup":  `{"backup": {}}`,
 	"ScheduledVolumeBackup": `{"backup": {}}`,
 }
 
