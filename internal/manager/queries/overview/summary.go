@@ -6,6 +6,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/rules/condition"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/model/mirrorwire"
@@ -76,7 +77,10 @@ func routes(spec *warrenv1.ServiceSpec) (all []string) {
 
 func summarizeStack(j condition.Judge, stack *warrenv1.Stack) *warrenv1.StackSummary {
 	name := stack.GetMeta().GetId()
-	return &warrenv1.StackSummary{Id: "stack/" + name, Name: name, Deploy: stack.GetDeploy(), Condition: j.OfStack(stack)}
+	return &warrenv1.StackSummary{
+		Id: "stack/" + name, Name: name, Deploy: stack.GetDeploy(), Condition: j.OfStack(stack),
+		LastBackupAt: stackdata.LastBackup(j.Snapshot, name).GetAt(),
+	}
 }
 
 func summarizeVolume(j condition.Judge, volume *warrenv1.Volume) *warrenv1.VolumeSummary {

@@ -56,6 +56,8 @@ type check struct {
 	protects map[string][]string
 	// candidates caches the results of candidatesOf.
 	candidates map[string]candidates
+	// scheduled caches the results of scheduleOf.
+	scheduled map[string]string
 	// ofNode contains the risks that do not depend on tasks, by the id of the node.
 	ofNode map[string][]*warrenv1.Risk
 }
@@ -74,7 +76,8 @@ func Check(cluster Cluster, now time.Time) *warrenv1.CheckClusterResponse {
 	}
 	c.findImages()
 	c.findAuthServices()
-	res := &warrenv1.CheckClusterResponse{CheckedAt: timestamppb.New(now), Notices: slices.Concat(c.servicesDown(), c.findEntrances(), c.mirrorNotices())}
+	res := &warrenv1.CheckClusterResponse{CheckedAt: timestamppb.New(now)}
+	res.Notices = slices.Concat(c.servicesDown(), c.findEntrances(), c.mirrorNotices(), c.backupNotices())
 	withNode := map[string]bool{}
 	for n := range s.Nodes() {
 		m := &warrenv1.MachineRisks{Hostname: cmp.Or(n.GetFacts().GetHostname(), n.GetMeta().GetId()), NodeId: n.GetMeta().GetId(), Down: slot.Silent(n)}

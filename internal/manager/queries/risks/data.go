@@ -8,6 +8,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/dispatch/imagecopies"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
@@ -65,7 +66,9 @@ func (c *check) volumeRisks(n *warrenv1.Node) (risks []*warrenv1.Risk) {
 			Cause: warrenv1.RiskCause_RISK_CAUSE_VOLUME, Effect: down, Object: warrenv1.EventObject_EVENT_OBJECT_VOLUME, Name: data.GetVolumeName(),
 			Message: "volume " + data.GetVolumeName() + " has its only copy on this machine, and ", Remedy: c.volumeRemedy(data, n),
 		}
-		switch b := slot.LatestBackup(c.Snapshot, data.GetVolumeName(), data); {
+		switch b := stackdata.VolumeBackup(c.Snapshot, data.GetVolumeName(), data).VolumeBackup; {
+		case b == nil && c.scheduleOf(data.GetVolumeName()) != "":
+			r.Message += "schedule " + c.scheduleOf(data.GetVolumeName()) + " has not saved it yet"
 		case b == nil:
 			r.Message += "no scheduled backup"
 		case b.GetManager() == n.GetFacts().GetHostname():
@@ -91,16 +94,20 @@ func (c *check) backupRemedy(data *warrenv1.VolumeCopy, n *warrenv1.Node) string
 	if !c.isOnlyCopy(data) {
 		which = " --node " + texts.ShellWord(host)
 	}
-	switch b := slot.LatestBackup(c.Snapshot, name, data); {
-	case b == nil:
+	b := stackdata.VolumeBackup(c.Snapshot, name, data)
+	switch ofStack := c.stackRemedy(c.Snapshot.Volume(data.GetVolumeId()).GetSpec(), name, host); {
+	case b.VolumeBackup == nil && c.scheduleOf(name) != "":
+		return "make a backup now: `warrenctl schedule run " + c.scheduleOf(name) + "`"
+	case ofStack != "" && (b.VolumeBackup == nil || b.Stack != ""):
+		return ofStack
+	case b.VolumeBackup == nil:
 		return fmt.Sprintf("back it up to another place: `warrenctl volume backup %s%s --schedule @daily "+
 			"--to s3://BUCKET/PREFIX --passphrase-file FILE`", name, which)
 	case b.GetManager() == host:
 		return fmt.Sprintf("back it up to another place, too: `warrenctl volume backup %s%s --name offsite-%[1]s --schedule @daily "+
 			"--to s3://BUCKET/PREFIX --passphrase-file FILE`", name, which)
 	}
-	return fmt.Sprintf("after the machine is lost, restore the backup on another node: "+
-		"`warrenctl volume restore %s --latest --replace%s`", name, which)
+	return "after the machine is lost, restore the backup on another node: `" + b.RestoreCommand(name, which) + "`"
 }
 
 const imageRemedy = "a second node gets a copy by itself if it is ready and not drained, has free disk space, and reaches this one: " +

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/rules/mirroring"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/model/mirrorwire"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -97,7 +98,11 @@ func (c *check) mirrorNotices() (notices []string) {
 		if m.GetStatus().GetState() == warrenv1.MirrorState_MIRROR_STATE_WAITING {
 			waiting = append(waiting, name)
 		}
-		if slot.LatestBackup(c.Snapshot, name, nil) == nil {
+		switch {
+		case stackdata.VolumeBackup(c.Snapshot, name, nil).VolumeBackup != nil:
+		case c.scheduleOf(name) != "":
+			notices = append(notices, "a mirror is no backup, and schedule "+c.scheduleOf(name)+" has not saved volume "+name+" yet")
+		default:
 			unsaved = append(unsaved, name)
 		}
 	}
@@ -110,7 +115,7 @@ func (c *check) mirrorNotices() (notices []string) {
 	}
 	if len(unsaved) > 0 {
 		notices = append(notices, "a mirror is no backup, and these mirrored volumes have no scheduled backup: "+listNames(unsaved)+
-			"; see `warrenctl volume backup --help`")
+			"; see `warrenctl volume backup --help` and `warrenctl stack backup --help`")
 	}
 	return notices
 }

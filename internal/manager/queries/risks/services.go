@@ -3,6 +3,7 @@ package risks
 import (
 	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
@@ -256,7 +257,8 @@ func (c *check) serviceRisks(l *loss, n *warrenv1.Node, quorum *warrenv1.Risk) (
 		add(warrenv1.RiskCause_RISK_CAUSE_VOLUME, degraded, "starts on another node without its data in volume "+data.GetVolumeName(), c.volumeRemedy(data, n))
 	} else if folder := writtenFolder(spec.GetTask()); folder != "" {
 		add(warrenv1.RiskCause_RISK_CAUSE_VOLUME, degraded, "starts on another node without what it has written to "+folder,
-			"keep this data in a volume with backups, unless all nodes mount this folder from a file server")
+			cmp.Or(c.stackRemedy(spec, path.Clean(folder), n.GetFacts().GetHostname()),
+				"keep this data in a volume with backups, unless all nodes mount this folder from a file server"))
 	}
 	return risks
 }

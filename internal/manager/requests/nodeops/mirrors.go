@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/cuemby/warren/internal/manager/rules/mirroring"
-	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/mirrorwire"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -40,7 +40,7 @@ func lostMirrors(s state.Snapshot, nodeID string) (lines []string) {
 		switch {
 		case len(acceptable) > 0:
 			line += fmt.Sprintf("; `warrenctl volume accept %s --node %s --dry-run` shows what the other copy lacks", name, s.Hostname(acceptable[0]))
-		case slot.LatestBackup(s, name, mirroring.AsCopy(m)) == nil:
+		case stackdata.VolumeBackup(s, name, mirroring.AsCopy(m)).VolumeBackup == nil:
 			line += "; no schedule has a backup of it"
 		}
 		lines = append(lines, line)

@@ -23,6 +23,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/netconfig"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/model/lifecycle"
@@ -284,9 +285,9 @@ func needsForce(s state.Snapshot, node *warrenv1.Node, lost []string) string {
 	}
 	restore := ""
 	for c := range s.VolumeCopiesByNode(node.GetMeta().GetId()) {
-		if b := slot.LatestBackup(s, c.GetVolumeName(), c); b != nil && slot.Readable(s, b) && slices.Contains(lost, c.GetVolumeName()) {
-			restore = "if the machine is lost, restore before you remove the node: `warrenctl volume restore " + c.GetVolumeName() +
-				" --latest --replace`; otherwise "
+		b := stackdata.VolumeBackup(s, c.GetVolumeName(), c)
+		if b.VolumeBackup != nil && slot.Readable(s, b.VolumeBackup) && slices.Contains(lost, c.GetVolumeName()) {
+			restore = "if the machine is lost, restore before you remove the node: `" + b.RestoreCommand(c.GetVolumeName(), "") + "`; otherwise "
 			break
 		}
 	}
@@ -306,16 +307,16 @@ func lostData(j condition.Judge, node *warrenv1.Node, volumes []string) (lines [
 		}
 		line := "volume " + c.GetVolumeName() + " is lost with the node"
 		line += usersOfLostCopy(j.Snapshot, c)
-		switch b := slot.LatestBackup(j.Snapshot, c.GetVolumeName(), c); {
-		case b == nil:
+		switch b := stackdata.VolumeBackup(j.Snapshot, c.GetVolumeName(), c); {
+		case b.VolumeBackup == nil:
 			line += "; no schedule has a backup of it"
-		case !slot.Readable(j.Snapshot, b):
+		case !slot.Readable(j.Snapshot, b.VolumeBackup):
 			line += "; its backups are only on the disk of manager " + b.GetManager() + ", which is away"
 		case b.GetManager() != "" && strings.EqualFold(b.GetManager(), node.GetFacts().GetHostname()):
 			line += "; its last backup is only on the disk of this machine: copy " + b.GetFile() + " to another machine"
 		default:
-			line += fmt.Sprintf("; its last backup is from %s: `warrenctl volume restore %s --latest --replace --stop` restores it",
-				j.Time(b.GetAt()), c.GetVolumeName())
+			line += fmt.Sprintf("; its last backup is from %s: `%s` restores it",
+				j.Time(b.GetAt()), b.RestoreCommand(c.GetVolumeName(), " --stop"))
 		}
 		lines = append(lines, line)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -109,6 +110,7 @@ func (h *Handler) ListStacks(ctx context.Context, req *warrenv1.ListStacksReques
 		}
 		entry := cmp.Or(entries[name], &warrenv1.StackEntry{})
 		entry.Stack, entry.Condition = stack, judge.OfStack(stack)
+		entry.LastBackupAt = stackdata.LastBackup(s, name).GetAt()
 		requests.AddQuota(ctx, s, entry)
 		res.Stacks = append(res.Stacks, entry)
 	}
@@ -124,6 +126,7 @@ func (h *Handler) GetStack(ctx context.Context, req *warrenv1.GetStackRequest) (
 	}
 	judge := condition.New(s, time.Now())
 	entry := &warrenv1.StackEntry{Stack: stack, Services: stackProgress(judge, req.GetName()), Condition: judge.OfStack(stack)}
+	entry.LastBackupAt = stackdata.LastBackup(s, req.GetName()).GetAt()
 	entry.ServiceCount = uint32(len(entry.GetServices()))
 	for _, e := range entry.GetServices() {
 		if !e.GetService().GetRemoving() && (e.GetProgress().GetConverged() || progress.Completed(s, e.GetService())) {

@@ -20,6 +20,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/model/mirrorwire"
@@ -162,6 +163,7 @@ func notAdopted(name, hosts string) error {
 func (h *Handler) volumeEntry(j condition.Judge, volume *warrenv1.Volume) *warrenv1.VolumeEntry {
 	s, e := j.Snapshot, &warrenv1.VolumeEntry{Volume: volume, Condition: j.OfVolume(volume)}
 	e.Mirror = mirrorEntry(s, s.Mirror(volume.GetMeta().GetId()), h.Mirrors.Of(volume.GetMeta().GetId()))
+	e.StackBackupAt = stackdata.BackupWith(s, "", volume.GetSpec().GetName()).GetAt()
 	e.LastBackup = slot.LatestBackup(s, volume.GetSpec().GetName(), nil)
 	for c := range s.VolumeCopies(volume.GetMeta().GetId()) {
 		node := s.Node(c.GetNodeId())

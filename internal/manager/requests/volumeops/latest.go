@@ -8,6 +8,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
@@ -71,6 +72,9 @@ func (r *volumeRestore) chooseBackup(s state.Snapshot) (err error) {
 		}
 	}
 	if r.backup = slot.LatestBackup(s, name, c); r.backup == nil {
+		if stack := stackdata.BackupWith(s, "", name).Stack; stack != "" {
+			return refusal.NotFound("only the backups of stack %s contain volume %s: use `--at now` instead of --latest", stack, name)
+		}
 		return refusal.NotFound("no schedule has written a backup of volume %s: `warrenctl schedule ls` lists the schedules; "+
 			"to restore another backup, name its file instead of --latest", name)
 	}

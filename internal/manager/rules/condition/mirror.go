@@ -11,6 +11,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/rules/mirroring"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/model/mirror"
 	"github.com/cuemby/warren/internal/model/mirrorwire"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -284,7 +285,7 @@ func (s Judge) MirrorRemedy(m *warrenv1.Mirror) string {
 	if len(remedies) > 0 {
 		remedies = []string{strings.Join(remedies, ", and ")}
 	}
-	switch backup := slot.LatestBackup(s.Snapshot, name, nil); {
+	switch backup := stackdata.VolumeBackup(s.Snapshot, name, nil); {
 	case !r.Formatted:
 		remedies = append(remedies, "delete the volume, which has no data yet, and create it again")
 	case len(status.GetAcceptable()) > 0:
@@ -295,7 +296,10 @@ func (s Judge) MirrorRemedy(m *warrenv1.Mirror) string {
 		}
 		remedies = append(remedies, fmt.Sprintf("continue with the copy on %s, %s: `warrenctl volume accept %s --node %s`",
 			s.NodeName(node), loss, name, texts.ShellWord(s.NodeName(node))))
-	case backup != nil:
+	case backup.Stack != "":
+		remedies = append(remedies, fmt.Sprintf("remove the stack, delete the volume, and restore the backup from %s: `%s`",
+			s.Time(backup.GetAt()), backup.RestoreCommand(name, "")))
+	case backup.VolumeBackup != nil:
 		remedies = append(remedies, fmt.Sprintf("delete the volume, create it again, and restore the backup from %s", s.Time(backup.GetAt())))
 	}
 	return strings.Join(remedies, "; or ")

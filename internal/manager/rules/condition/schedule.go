@@ -35,6 +35,8 @@ func (s Judge) wantedOfSchedule(schedule *warrenv1.Schedule) string {
 		action = "run " + texts.ShortDigests(spec.GetJob().GetTask().GetContainer().GetImage())
 	case spec.GetVolumeBackup() != nil:
 		action = "back up volume " + spec.GetVolumeBackup().GetVolume()
+	case spec.GetStackBackup() != nil:
+		action = "back up stack " + spec.GetStackBackup().GetStack()
 	}
 	switch {
 	case specs.LostCopy(schedule) != "":
@@ -68,6 +70,9 @@ func (s Judge) scheduleCauses(schedule *warrenv1.Schedule) causes {
 	name := schedule.GetMeta().GetId()
 	if _, err := cron.Parse(schedule.GetSpec().GetCron(), schedule.GetSpec().GetTimezone()); err != nil {
 		all.add(cause{rank: intended, key: "cron", message: "no run can start: " + err.Error()})
+	}
+	if schedule.GetSpec().GetStackBackup() != nil {
+		return append(all, s.stackBackupCauses(schedule)...)
 	}
 	if lost := specs.LostCopy(schedule); lost != "" {
 		v := schedule.GetSpec().GetVolumeBackup()

@@ -29,7 +29,8 @@ func (s Judge) OfStack(stack *warrenv1.Stack) *warrenv1.Condition {
 // failedSchedules returns a cause for each schedule of a stack whose last run has failed.
 func (s Judge) failedSchedules(stack *warrenv1.Stack) (all causes) {
 	for schedule := range s.Schedules() {
-		if schedule.GetSpec().GetLabels()[specs.StackLabel] != stack.GetMeta().GetId() {
+		spec := schedule.GetSpec()
+		if cmp.Or(spec.GetStackBackup().GetStack(), spec.GetLabels()[specs.StackLabel]) != stack.GetMeta().GetId() {
 			continue
 		}
 		if c, failed := s.failedRun(schedule); failed {
@@ -109,8 +110,8 @@ func (s Judge) ExplainStack(stack *warrenv1.Stack) *warrenv1.ExplainResponse {
 			c.Objects, c.Count = nil, 0
 		}
 	}
-	res.Causes = slices.Concat(res.GetCauses(), s.failedSchedules(stack).list(), rollbacks.list())
-	res.Actual = fmt.Sprintf("%d of %d work", working, len(services))
+	res.Causes = slices.Concat(res.GetCauses(), s.failedSchedules(stack).list(), s.backupNotes(name).list(), rollbacks.list())
+	res.Actual = fmt.Sprintf("%d of %d work", working, len(services)) + texts.WithPrefix("; ", s.BackupAge(name))
 	return res
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/mirroring"
 	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
@@ -44,7 +45,7 @@ func (s Judge) ExplainVolume(volume *warrenv1.Volume) *warrenv1.ExplainResponse 
 		wanted, actual = "available, with two current copies", s.actualOfMirror(m)
 		s.takeoverNotes(&all, m)
 	}
-	if b := slot.LatestBackup(s.Snapshot, name, nil); b != nil {
+	if b := stackdata.VolumeBackup(s.Snapshot, name, nil); b.VolumeBackup != nil {
 		actual += "; last backup at " + s.Time(b.GetAt())
 	}
 	return &warrenv1.ExplainResponse{
@@ -167,8 +168,8 @@ func (s Judge) emptiedCause(c *warrenv1.VolumeCopy) (lost cause, is bool) {
 // RestoreRemedy returns how a user can replace a copy by the latest backup of its volume. It returns an
 // empty string if there is no backup.
 func (s Judge) RestoreRemedy(c *warrenv1.VolumeCopy) string {
-	b := slot.LatestBackup(s.Snapshot, c.GetVolumeName(), c)
-	if b == nil {
+	b := stackdata.VolumeBackup(s.Snapshot, c.GetVolumeName(), c)
+	if b.VolumeBackup == nil {
 		return ""
 	}
 	backup := "the backup from " + s.Time(b.GetAt())
@@ -178,7 +179,7 @@ func (s Judge) RestoreRemedy(c *warrenv1.VolumeCopy) string {
 		backup += ", " + texts.Age(node.GetStatus().GetSince().AsTime().Sub(b.GetAt().AsTime())) + " before the failure"
 		flags = ""
 	}
-	if !slot.Readable(s.Snapshot, b) {
+	if !slot.Readable(s.Snapshot, b.VolumeBackup) {
 		if b.GetManager() == s.Hostname(c.GetNodeId()) {
 			return "" // the backup is away with the data
 		}
@@ -188,7 +189,7 @@ func (s Judge) RestoreRemedy(c *warrenv1.VolumeCopy) string {
 	if slices.ContainsFunc(slices.Collect(s.VolumeCopies(c.GetVolumeId())), another) {
 		flags += " --node " + s.NodeName(c.GetNodeId())
 	}
-	return fmt.Sprintf("restore %s: `warrenctl volume restore %s --latest --replace%s`", backup, c.GetVolumeName(), flags)
+	return fmt.Sprintf("restore %s: `%s`", backup, b.RestoreCommand(c.GetVolumeName(), flags))
 }
 
 // copiesOf returns the copies of volumes that a task uses on its node.
@@ -223,7 +224,7 @@ func (s Judge) withoutNode(t *warrenv1.Task, copies ...*warrenv1.VolumeCopy) str
 	default:
 		return strings.ReplaceAll(startEmpty, "{service}", t.GetServiceName())
 	}
-	return strings.Join(remedies, ", and ")
+	return strings.Join(slices.Compact(remedies), ", and ") // one restore of a stack is enough
 }
 
 // dataCauses adds a cause for each volume of a task that has lost its data.

@@ -3,6 +3,7 @@ package metrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
@@ -28,6 +29,8 @@ var (
 	subnets        = desc("warren_node_subnets", "Nodes that have a subnet of the overlay.")
 	failures       = desc("warren_schedule_failures", "Runs of the schedule that have failed since its last success, up to 20.", "schedule")
 	lastSuccess    = desc("warren_schedule_last_success_timestamp_seconds", "Time when a run of the schedule was last complete.", "schedule")
+	lastBackup     = desc("warren_stack_last_backup_timestamp_seconds",
+		"Time of the stack's last good backup, or 0. Only for stacks with a schedule for backups.", "stack")
 )
 
 // Describe implements prometheus.Collector.
@@ -35,6 +38,7 @@ func (*stateCollector) Describe(to chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{tasks, tasksWanted, tasksServing, tasksUnhealthy, services, rollouts, nodes, networks, addresses, published, problems, subnets, failures, lastSuccess, conditions} {
 		to <- d
 	}
+	to <- lastBackup
 	to <- addressHolder
 	to <- addressStandbys
 	to <- mirrorCopies
@@ -130,6 +134,12 @@ func (c *stateCollector) Collect(to chan<- prometheus.Metric) {
 	gauge(published, ports)
 	gauge(problems, lacking)
 	gauge(subnets, withSubnet)
+	for stack := range snapshot.Stacks() {
+		if name := stack.GetMeta().GetId(); len(stackdata.Schedules(snapshot, name)) > 0 {
+			at := stackdata.LastBackup(snapshot, name).GetAt()
+			to <- prometheus.MustNewConstMetric(lastBackup, prometheus.GaugeValue, float64(at.GetSeconds()), name)
+		}
+	}
 	for s := range snapshot.Schedules() {
 		name, failed := s.GetMeta().GetId(), 0
 		var success *warrenv1.ScheduleRun

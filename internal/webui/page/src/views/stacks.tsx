@@ -19,6 +19,15 @@ import { ServiceTable } from "./services.tsx";
 const nameOf = (s: StackEntry) => s.stack?.meta?.id ?? "";
 const servicesOf = (stack: string) => allServices.value.filter((s) => s.stack === stack);
 
+const LastBackup = ({ at }: { at: StackEntry["lastBackupAt"] }) =>
+	at ? (
+		<span>
+			<Age of={at} /> ago
+		</span>
+	) : (
+		<span class="quiet">none</span>
+	);
+
 export function Stacks() {
 	const load = () =>
 		all(
@@ -44,6 +53,12 @@ export function Stacks() {
 							{ name: "Services", cell: tally, number: true },
 							{ name: "Deploys", cell: (s) => Number(s.stack?.deploy), number: true },
 							{
+								name: "Last backup",
+								cell: (s) => <LastBackup at={s.lastBackupAt} />,
+								sort: (s) => millis(s.lastBackupAt),
+								number: true,
+							},
+							{
 								name: "Changed",
 								cell: (s) => (
 									<span>
@@ -63,12 +78,16 @@ export function Stacks() {
 
 export function StackPage({ name }: { name: string }) {
 	const changes = useChanges(EventObject.STACK);
+	const stack = allStacks.value.find((s) => s.name === name);
 	// The table shows the affected services.
-	const condition = allStacks.value.find((s) => s.name === name)?.condition;
+	const condition = stack?.condition;
 	return (
 		<Page title={name} kind="Stack">
 			<Status of={condition && { ...condition, affected: [] }} />
 			<ServiceTable services={servicesOf(name)} empty={`The stack ${name} has no services.`} name="services" />
+			<p class="quiet">
+				Last good backup: <LastBackup at={stack?.lastBackupAt} />
+			</p>
 			<Panel title="Deploys">
 				<Loaded load={(signal) => stacks.listStackDeploys({ name }, { signal })} inputs={[name, changes]}>
 					{({ deploys }) => (

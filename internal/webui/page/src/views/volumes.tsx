@@ -51,8 +51,12 @@ function Places({ of: v }: { of: VolumeEntry }) {
 const refresh = (shown: (VolumeSummary | undefined)[]) =>
 	shown.some((v) => v && v.mirror !== MirrorState.UNSPECIFIED) && tick.value;
 
-const LastBackup = ({ of: { lastBackup: b } }: { of: VolumeEntry }) =>
-	b ? (
+const LastBackup = ({ of: { lastBackup: b, stackBackupAt } }: { of: VolumeEntry }) =>
+	millis(stackBackupAt) > millis(b?.at) ? (
+		<span>
+			<Age of={stackBackupAt} /> ago, with its stack
+		</span>
+	) : b ? (
 		<Link href={`/schedules/${b.schedule}`}>
 			<Age of={b.at} /> ago
 		</Link>
@@ -80,7 +84,11 @@ export function Volumes() {
 							{ name: "Name", cell: (v) => <Link href={`/volumes/${nameOf(v)}`}>{nameOf(v)}</Link>, sort: nameOf },
 							conditionColumn(),
 							{ name: "Size", cell: sizeOf, sort: sizeKey, number: true },
-							{ name: "Last backup", cell: (v) => <LastBackup of={v} />, sort: (v) => millis(v.lastBackup?.at) },
+							{
+								name: "Last backup",
+								cell: (v) => <LastBackup of={v} />,
+								sort: (v) => Math.max(millis(v.lastBackup?.at), millis(v.stackBackupAt)),
+							},
 							{ name: "Data on", cell: (v) => <Places of={v} /> },
 							{
 								name: "Used by",
