@@ -39,7 +39,7 @@ var guarded = map[string][]string{
 	"github.com/miekg/dns":             {"internal/agent/overlay/names", "test/"},
 	"github.com/godbus/dbus":           {"internal/agent/overlay/firewall"},
 	"github.com/caddyserver/":          {"internal/ingress/certificates"}, // certmagic
-	"github.com/minio/":                {"internal/manager/backup/scheduled"},
+	"github.com/minio/":                {"internal/manager/backup/targets"},
 	module + "test/":                   {"test/"}, // no program depends on test code
 }
 

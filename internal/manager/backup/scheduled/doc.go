@@ -5,7 +5,4 @@
 // in the state, writes an encrypted file for each, reads the file back, deletes old backups, and
 // records the result in the run. If the leader fails, the next leader repeats the runs that have no
 // result. A file that an earlier leader has completed counts then, and all incomplete ones are deleted.
-//
-// A target is the place where the files are stored: a folder, or a bucket on an S3 server. A backup has
-// its final name only if it is complete.
 package scheduled

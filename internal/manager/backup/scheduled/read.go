@@ -107,13 +107,13 @@ func (r Reader) OpenLocal(ctx context.Context, schedule string, number uint64) (
 	if err != nil {
 		return nil, err
 	}
-	file, err := at.read(ctx, run.GetFile()[cut+1:])
+	file, err := at.Read(ctx, run.GetFile()[cut+1:])
 	if err != nil {
-		at.close()
+		at.Close()
 		return nil, err
 	}
 	return readCloser{file, func() error {
-		defer at.close()
+		defer at.Close()
 		return file.Close()
 	}}, nil
 }

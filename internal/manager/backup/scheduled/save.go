@@ -15,6 +15,7 @@ import (
 
 	"github.com/cuemby/warren/internal/archives/backupfile"
 	"github.com/cuemby/warren/internal/manager/backup"
+	"github.com/cuemby/warren/internal/manager/backup/targets"
 	"github.com/cuemby/warren/internal/manager/loops/schedules"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -36,23 +37,7 @@ const (
 
 var errStalled = fmt.Errorf("the folder or S3 server has not accepted or returned any data for %v", stallTime)
 
-// target is the place where the backups of a schedule are stored.
-type target interface {
-	// list returns the files whose names have this prefix.
-	list(ctx context.Context, prefix string) ([]file, error)
-	// read opens a complete file.
-	read(ctx context.Context, name string) (io.ReadCloser, error)
-	// write stores the content of `from`, about expected() bytes, in a file. It reads the file back
-	// with `check`. If anything fails, there is no complete file with this name afterwards. But if
-	// ctx is canceled during the check, the file can stay, because the next leader checks it again.
-	write(ctx context.Context, name string, from io.Reader, expected func() int64, check func(io.Reader) error) error
-	remove(ctx context.Context, f file) error
-	close()
-}
-
-// file is a file in a target. If it is incomplete, because its write was interrupted, `incomplete`
-// identifies it for the target.
-type file struct{ name, incomplete string }
+type target = targets.Target
 
 // saved describes a completed backup.
 type saved struct {
@@ -66,13 +51,7 @@ type saved struct {
 	written bool
 }
 
-// finalError is an error that will not disappear by itself, so the backup is not tried again.
-type finalError struct{ error }
-
-// Unwrap returns the cause.
-func (e *finalError) Unwrap() error { return e.error }
-
-func finalf(format string, args ...any) error { return &finalError{fmt.Errorf(format, args...)} }
+func finalf(format string, args ...any) error { return targets.Finalf(format, args...) }
 
 // stoppedError means that an attempt to write a backup has failed after it had stopped the tasks of
 // a volume. The number of such attempts is limited (maxStops).
@@ -82,7 +61,7 @@ type stoppedError struct{ error }
 func (e *stoppedError) Unwrap() error { return e.error }
 
 func isFinal(err error) bool {
-	if final := (*finalError)(nil); errors.As(err, &final) {
+	if targets.IsFinal(err) {
 		return true
 	}
 	refused := new(refusal.Error)
@@ -123,7 +102,7 @@ func (w *Worker) save(ctx context.Context, schedule *warrenv1.Schedule, run *war
 	}
 	done := make(chan outcome, 1)
 	go func() {
-		defer at.close()
+		defer at.Close()
 		result, err := a.run(ctx, run)
 		done <- outcome{result, err}
 	}()
@@ -156,19 +135,16 @@ func (w *Worker) secret(s state.Snapshot, name string) (string, error) {
 
 // openTarget returns the place where a schedule's backups are stored.
 func (w *Worker) openTarget(s state.Snapshot, to *warrenv1.ScheduledBackup) (target, error) {
-	bucket, prefix, ok := specs.S3Location(to.GetTo())
-	if !ok {
-		return folder{path: to.GetTo(), manager: s.Member(w.o.Manager()).GetHostname()}, nil
+	settings := targets.Settings{
+		To: to.GetTo(), S3: to.GetS3(), Manager: s.Member(w.o.Manager()).GetHostname(), CAs: s.Cluster().GetSpec().GetTrustedCas(),
 	}
-	text, err := w.secret(s, to.GetS3().GetCredentialsSecret())
-	if err != nil {
-		return nil, err
+	if _, _, isS3 := specs.S3Location(to.GetTo()); isS3 {
+		var err error
+		if settings.Credentials, err = w.secret(s, to.GetS3().GetCredentialsSecret()); err != nil {
+			return nil, err
+		}
 	}
-	credentials, err := specs.ParseS3Credentials(text)
-	if err != nil {
-		return nil, finalf("secret %s: %w", to.GetS3().GetCredentialsSecret(), err)
-	}
-	return newBucket(bucket, prefix, to.GetS3(), credentials, s.Cluster().GetSpec().GetTrustedCas()...)
+	return targets.Open(settings)
 }
 
 type attempt struct {
@@ -193,8 +169,8 @@ func (a *attempt) run(ctx context.Context, run *warrenv1.ScheduleRun) (saved, er
 	}
 	to := specs.BackupOf(a.spec)
 	result := saved{copy: a.copy, file: strings.TrimRight(to.GetTo(), "/") + "/" + name}
-	if f, is := a.target.(folder); is && backup.IsLocal(f.path) {
-		result.manager = f.manager
+	if strings.HasPrefix(to.GetTo(), "/") && backup.IsLocal(to.GetTo()) {
+		result.manager = a.o.Store.Snapshot().Member(a.o.Manager()).GetHostname()
 	}
 	for _, found := range existing {
 		if found != name {
@@ -216,11 +192,11 @@ func (a *attempt) run(ctx context.Context, run *warrenv1.ScheduleRun) (saved, er
 	problem := ""
 	for _, old := range a.names.outdated(existing, name, specs.KeptBackups(to)) {
 		a.stall.Reset(stallTime)
-		if err := a.target.remove(ctx, file{name: old}); err != nil {
+		if err := a.target.Remove(ctx, targets.File{Name: old}); err != nil {
 			// This is not an error, because the new backup is complete. Users may have chosen
 			// credentials that cannot delete files, to protect their backups against attackers.
 			problem = "; old backups could not be deleted: " + err.Error()
-			if !errors.Is(err, errHidden) {
+			if !errors.Is(err, targets.ErrHidden) {
 				break
 			}
 		}
@@ -232,7 +208,7 @@ func (a *attempt) run(ctx context.Context, run *warrenv1.ScheduleRun) (saved, er
 // clean deletes the incomplete files that interrupted runs of this schedule have left. It returns
 // the names of the schedule's complete files.
 func (a *attempt) clean(ctx context.Context, name string) ([]string, error) {
-	files, err := a.target.list(ctx, a.names.prefix)
+	files, err := a.target.List(ctx, a.names.prefix)
 	if err != nil {
 		return nil, err
 	}
@@ -244,11 +220,11 @@ func (a *attempt) clean(ctx context.Context, name string) ([]string, error) {
 	var complete []string
 	for _, f := range files {
 		switch {
-		case !a.names.format.MatchString(f.name):
-		case f.incomplete == "":
-			complete = append(complete, f.name)
-		case !writing[f.name]:
-			_ = a.target.remove(ctx, f) // if this fails, the next run tries again
+		case !a.names.format.MatchString(f.Name):
+		case f.Incomplete == "":
+			complete = append(complete, f.Name)
+		case !writing[f.Name]:
+			_ = a.target.Remove(ctx, f) // if this fails, the next run tries again
 		}
 	}
 	return complete, nil
@@ -263,7 +239,7 @@ func (a *attempt) write(ctx context.Context, name string) (int64, error) {
 		defer a.stall.Reset(stallTime)
 		return a.content(ctx, io.MultiWriter(&patientWriter{to, a.stall}, written))
 	})
-	err := a.target.write(ctx, name, from, a.expected.Load, func(stored io.Reader) error {
+	err := a.target.Write(ctx, name, from, a.expected.Load, func(stored io.Reader) error {
 		read, err := a.check(stored)
 		if err == nil && !read.equal(written) {
 			err = errors.New("the stored file differs from what was written")
@@ -322,7 +298,7 @@ func (a *attempt) volume(ctx context.Context, to io.Writer) error {
 
 // verify reads a complete file and returns its size.
 func (a *attempt) verify(ctx context.Context, name string) (int64, error) {
-	stored, err := a.target.read(ctx, name)
+	stored, err := a.target.Read(ctx, name)
 	if err != nil {
 		return 0, err
 	}

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/archives/backupfile"
+	"github.com/cuemby/warren/internal/manager/backup/targets"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
@@ -323,11 +324,11 @@ type stuck struct {
 	forever chan struct{}
 }
 
-func (s stuck) close() {}
+func (s stuck) Close() {}
 
-func (s stuck) list(context.Context, string) ([]file, error) { return nil, nil }
+func (s stuck) List(context.Context, string) ([]targets.File, error) { return nil, nil }
 
-func (s stuck) write(_ context.Context, _ string, from io.Reader, _ func() int64, _ func(io.Reader) error) error {
+func (s stuck) Write(_ context.Context, _ string, from io.Reader, _ func() int64, _ func(io.Reader) error) error {
 	_, _ = io.CopyN(io.Discard, from, 1<<10) // more than the header of the encryption
 	<-s.forever
 	return nil

@@ -1,4 +1,4 @@
-package scheduled
+package targets
 
 import (
 	"io"
@@ -25,8 +25,8 @@ func TestEndlessListOfS3ServerIsRefused(t *testing.T) {
 				}))
 				defer server.Close()
 				b := connect3(t, server.URL, "backups", s3Region, s3Password)
-				defer b.close()
-				if _, err := b.list(t.Context(), ""); err == nil || !strings.Contains(err.Error(), want) {
+				defer b.Close()
+				if _, err := b.List(t.Context(), ""); err == nil || !strings.Contains(err.Error(), want) {
 					t.Errorf("got %v, want an error with %q", err, want)
 				}
 			})

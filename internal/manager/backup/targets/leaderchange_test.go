@@ -1,4 +1,4 @@
-package scheduled
+package targets
 
 import (
 	"context"
@@ -28,10 +28,10 @@ func TestStoppedLeaderLeavesCompleteFileInBucket(t *testing.T) {
 	}))
 	defer server.Close()
 	b := connect3(t, server.URL, "backups", s3Region, s3Password)
-	defer b.close()
+	defer b.Close()
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	err := b.write(ctx, "nightly", strings.NewReader("text"), nil, func(io.Reader) error {
+	err := b.Write(ctx, "nightly", strings.NewReader("text"), nil, func(io.Reader) error {
 		stop()
 		return ctx.Err()
 	})
@@ -41,7 +41,7 @@ func TestStoppedLeaderLeavesCompleteFileInBucket(t *testing.T) {
 
 	// If the check shows that the file is damaged, the leader deletes the file.
 	damaged := errors.New("damaged")
-	err = b.write(t.Context(), "nightly", strings.NewReader("text"), nil, func(io.Reader) error { return damaged })
+	err = b.Write(t.Context(), "nightly", strings.NewReader("text"), nil, func(io.Reader) error { return damaged })
 	if !errors.Is(err, damaged) || !deleted.Load() {
 		t.Errorf("got %v, deleted: %v", err, deleted.Load())
 	}

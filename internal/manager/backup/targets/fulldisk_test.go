@@ -1,4 +1,4 @@
-package scheduled
+package targets
 
 import (
 	"bytes"
@@ -28,13 +28,13 @@ func TestBackupLeavesSpaceForState(t *testing.T) {
 			_, err := io.Copy(io.Discard, stored)
 			return err
 		}
-		return folder{path: disk, manager: "m1"}.write(t.Context(), "nightly", bytes.NewReader(make([]byte, size)), nil, check)
+		return folder{path: disk, manager: "m1"}.Write(t.Context(), "nightly", bytes.NewReader(make([]byte, size)), nil, check)
 	}
 	// The disk has space for this backup, but almost no space would be left.
-	if err := write(98 << 20); err == nil || !isFinal(err) || !strings.Contains(err.Error(), "too little space is left in "+disk) {
+	if err := write(98 << 20); err == nil || !IsFinal(err) || !strings.Contains(err.Error(), "too little space is left in "+disk) {
 		t.Errorf("got %v", err)
 	}
-	if left := contents(t, disk); len(left) > 0 {
+	if left, err := os.ReadDir(disk); err != nil || len(left) > 0 {
 		t.Errorf("the folder contains %v", left)
 	}
 	if err := write(80 << 20); err != nil {

@@ -1,4 +1,4 @@
-package scheduled
+package targets
 
 import (
 	"context"
@@ -32,15 +32,15 @@ func TestBucketInHostNameIfServerRequiresIt(t *testing.T) {
 	}))
 	defer server.Close()
 	b := connect3(t, "http://s3.test", "backups", s3Region, s3Password)
-	defer b.close()
+	defer b.Close()
 	b.transport.Proxy = nil
 	b.transport.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) { // resolves no name
 		return new(net.Dialer).DialContext(ctx, network, server.Listener.Addr().String())
 	}
-	if _, err := b.list(t.Context(), ""); err != nil { // each run does this first
+	if _, err := b.List(t.Context(), ""); err != nil { // each run does this first
 		t.Fatal(err)
 	}
-	stored, err := b.read(t.Context(), "nightly")
+	stored, err := b.Read(t.Context(), "nightly")
 	if err != nil {
 		t.Fatal(err)
 	}

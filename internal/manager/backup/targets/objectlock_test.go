@@ -1,4 +1,4 @@
-package scheduled
+package targets
 
 import (
 	"bytes"
@@ -30,7 +30,7 @@ func TestUploadToBucketWithObjectLock(t *testing.T) {
 	}))
 	defer server.Close()
 	b := connect3(t, server.URL, "backups", s3Region, s3Password)
-	defer b.close()
+	defer b.Close()
 	for _, size := range []int{1, minPart + 1} {
 		if err := b.upload(t.Context(), "nightly", bytes.NewReader(make([]byte, size)), func() int64 { return 0 }); err != nil {
 			t.Errorf("%d bytes: %v", size, err)
@@ -56,11 +56,11 @@ func TestDeletedFileNeedsSpaceInBucketWithVersioning(t *testing.T) {
 	}))
 	defer server.Close()
 	b := connect3(t, server.URL, "backups", s3Region, s3Password)
-	defer b.close()
+	defer b.Close()
 	if err := b.upload(t.Context(), "nightly", bytes.NewReader([]byte("new")), nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.remove(t.Context(), file{name: "old"}); !errors.Is(err, errHidden) || !hidden {
+	if err := b.Remove(t.Context(), File{Name: "old"}); !errors.Is(err, ErrHidden) || !hidden {
 		t.Errorf("got %v, hidden: %t", err, hidden)
 	}
 }

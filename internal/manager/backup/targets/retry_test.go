@@ -1,4 +1,4 @@
-package scheduled
+package targets
 
 import (
 	"bytes"
@@ -57,9 +57,9 @@ func TestUploadRetriedAfterTemporaryError(t *testing.T) {
 			}))
 			defer server.Close()
 			b := connect3(t, server.URL, "backups", s3Region, s3Password)
-			defer b.close()
+			defer b.Close()
 			checked := false
-			err := b.write(t.Context(), "large", bytes.NewReader(make([]byte, minPart+1)), func() int64 { return 0 }, func(stored io.Reader) error {
+			err := b.Write(t.Context(), "large", bytes.NewReader(make([]byte, minPart+1)), func() int64 { return 0 }, func(stored io.Reader) error {
 				checked = true
 				_, err := io.Copy(io.Discard, stored)
 				return err

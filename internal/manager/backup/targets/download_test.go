@@ -1,4 +1,4 @@
-package scheduled
+package targets
 
 import (
 	"io"
@@ -24,8 +24,8 @@ func TestReadBackupContinuesAfterLostConnection(t *testing.T) {
 	}))
 	defer server.Close()
 	b := connect3(t, server.URL, "backups", s3Region, s3Password)
-	defer b.close()
-	stored, err := b.read(t.Context(), "nightly")
+	defer b.Close()
+	stored, err := b.Read(t.Context(), "nightly")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package scheduled
+package targets
 
 import (
 	"io/fs"
@@ -9,7 +9,7 @@ import (
 func TestBackupErrorExplainsFolderHiddenBySystemd(t *testing.T) {
 	for path, hides := range map[string]bool{"/root/backups": true, "/home": true, "/srv/home/backups": false, "/homes": false} {
 		err := folder{path: path, manager: "m1"}.explain(&fs.PathError{Op: "open", Path: path, Err: fs.ErrPermission})
-		if !isFinal(err) || strings.Contains(err.Error(), "add the lines [Service]") == hides {
+		if !IsFinal(err) || strings.Contains(err.Error(), "add the lines [Service]") == hides {
 			t.Errorf("%s: got %v", path, err)
 		}
 	}

@@ -1,4 +1,4 @@
-package scheduled
+package targets
 
 import (
 	"bytes"
@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -64,9 +65,9 @@ type bucket struct {
 	name      string
 	folder    string // "" or a prefix with a slash at its end
 	// versioned is set if the bucket has returned the version of a file.
-	versioned bool
+	versioned atomic.Bool
 	// hosted is set if the name of the bucket must be in the host name, and not in the path.
-	hosted bool
+	hosted atomic.Bool
 }
 
 // domain returns the domain of Amazon's servers for a region: see the file partitions.json in
@@ -87,7 +88,7 @@ func newBucket(name, prefix string, settings *warrenv1.S3Settings, c specs.S3Cre
 	region := cmp.Or(settings.GetRegion(), defaultRegion)
 	endpoint, err := url.Parse(cmp.Or(settings.GetEndpoint(), "https://s3."+region+"."+domain(region)))
 	if err != nil {
-		return nil, finalf("the endpoint of the S3 server: %w", err)
+		return nil, Finalf("the endpoint of the S3 server: %w", err)
 	}
 	if prefix != "" {
 		prefix += "/"
@@ -103,21 +104,21 @@ func newBucket(name, prefix string, settings *warrenv1.S3Settings, c specs.S3Cre
 		Creds:  credentials.NewStaticV4(c.AccessKeyID, c.SecretAccessKey, c.SessionToken),
 		Secure: endpoint.Scheme == "https", Region: region, Transport: limited, MaxRetries: maxTries,
 		BucketLookupViaURL: func(url.URL, string) minio.BucketLookupType {
-			if b.hosted {
+			if b.hosted.Load() {
 				return minio.BucketLookupDNS
 			}
 			return minio.BucketLookupPath
 		},
 	})
 	if err != nil {
-		return nil, finalf("the endpoint of the S3 server: %w", err)
+		return nil, Finalf("the endpoint of the S3 server: %w", err)
 	}
 	b.client.SetS3EnableDualstack(false) // firewalls may allow only Amazon's usual host names
 	return b, nil
 }
 
-// close implements target.
-func (b *bucket) close() { b.transport.CloseIdleConnections() }
+// Close implements Target.
+func (b *bucket) Close() { b.transport.CloseIdleConnections() }
 
 // objects iterates over the objects of the bucket. The last one has an error if the list is too long.
 func (b *bucket) objects(ctx context.Context, options minio.ListObjectsOptions) iter.Seq[minio.ObjectInfo] {
@@ -129,6 +130,7 @@ func (b *bucket) objects(ctx context.Context, options minio.ListObjectsOptions) 
 				yield(minio.ObjectInfo{Err: inputlimit.TooLarge("the list of files", maxListBytes)})
 				return
 			}
+			watchOf(ctx).restart()
 			if !yield(o) {
 				return
 			}
@@ -136,39 +138,60 @@ func (b *bucket) objects(ctx context.Context, options minio.ListObjectsOptions) 
 	}
 }
 
-// list implements target.
-func (b *bucket) list(ctx context.Context, prefix string) ([]file, error) {
-	var files []file
-	for o := range b.objects(ctx, minio.ListObjectsOptions{Prefix: b.folder + prefix, Recursive: true}) {
-		if !b.hosted && slices.Contains(hostedOnly, minio.ToErrorResponse(o.Err).Code) {
-			b.hosted = true
-			return b.list(ctx, prefix)
+// List implements Target.
+func (b *bucket) List(ctx context.Context, prefix string) ([]File, error) {
+	return b.find(ctx, "", prefix, true)
+}
+
+func (b *bucket) entries(ctx context.Context, dir string, deep bool) ([]File, error) {
+	return b.find(ctx, strings.TrimPrefix(dir+"/", "/"), "", deep)
+}
+
+// find returns the files in dir whose names have a prefix. dir is empty, or ends with a slash.
+func (b *bucket) find(ctx context.Context, dir, prefix string, deep bool) ([]File, error) {
+	var files []File
+	top, hosted := b.folder+dir, b.hosted.Load()
+	for o := range b.objects(ctx, minio.ListObjectsOptions{Prefix: top + prefix, Recursive: deep}) {
+		if !hosted && slices.Contains(hostedOnly, minio.ToErrorResponse(o.Err).Code) {
+			b.hosted.Store(true)
+			return b.find(ctx, dir, prefix, deep)
 		}
 		if o.Err != nil {
 			return nil, b.explain(o.Err)
 		}
-		files = append(files, file{name: strings.TrimPrefix(o.Key, b.folder)})
+		files = append(files, File{Name: strings.TrimPrefix(o.Key, top), Size: o.Size})
+	}
+	if !deep {
+		return files, ctx.Err()
 	}
 	// The following request may fail: some servers cannot list incomplete uploads, and some
 	// credentials do not allow it. Then the server has to delete these uploads itself. The first
 	// page of the list is enough, because each run deletes the incomplete uploads of earlier runs.
-	incomplete, _ := b.client.ListMultipartUploads(ctx, b.name, b.folder+prefix, "", "", "", 0)
+	incomplete, _ := b.client.ListMultipartUploads(ctx, b.name, top+prefix, "", "", "", 0)
 	for _, u := range incomplete.Uploads {
-		files = append(files, file{name: strings.TrimPrefix(u.Key, b.folder), incomplete: u.UploadID})
+		files = append(files, File{Name: strings.TrimPrefix(u.Key, top), Incomplete: u.UploadID})
 	}
 	return files, ctx.Err()
 }
 
-// read implements target.
-func (b *bucket) read(ctx context.Context, name string) (io.ReadCloser, error) {
-	d := &download{open: func(at int64) (io.ReadCloser, error) {
+// Read implements Target.
+func (b *bucket) Read(ctx context.Context, name string) (io.ReadCloser, error) {
+	return b.open(ctx, name, 0, 0)
+}
+
+func (b *bucket) open(ctx context.Context, name string, offset, length int64) (Part, error) {
+	var size int64
+	d := &download{at: offset, open: func(at int64) (io.ReadCloser, error) {
 		var part minio.GetObjectOptions
-		if at > 0 {
-			if err := part.SetRange(at, 0); err != nil {
-				return nil, err
-			}
+		if length > 0 {
+			part.Set("Range", fmt.Sprintf("bytes=%d-%d", at, offset+length-1))
+		} else if at > 0 {
+			part.Set("Range", fmt.Sprintf("bytes=%d-", at))
 		}
-		body, _, header, err := b.client.GetObject(ctx, b.name, b.folder+name, part)
+		body, info, header, err := b.client.GetObject(ctx, b.name, b.folder+name, part)
+		if minio.ToErrorResponse(err).Code == minio.NoSuchKey {
+			return nil, Finalf("the S3 server %s: %s: %w", b.client.EndpointURL().Host, name, ErrMissing)
+		}
 		if err != nil {
 			return nil, b.explain(err)
 		}
@@ -176,13 +199,14 @@ func (b *bucket) read(ctx context.Context, name string) (io.ReadCloser, error) {
 			_ = body.Close()
 			return nil, fmt.Errorf("the S3 server %s cannot return a part of a file", b.client.EndpointURL().Host)
 		}
+		size = info.Size
 		return body, nil
 	}}
 	var err error
-	if d.body, err = d.open(0); err != nil {
-		return nil, err
+	if d.body, err = d.open(offset); err != nil {
+		return Part{}, err
 	}
-	return d, nil
+	return Part{d, size}, nil
 }
 
 // download reads a file. If the connection is lost, it opens a new connection and continues with
@@ -191,7 +215,7 @@ func (b *bucket) read(ctx context.Context, name string) (io.ReadCloser, error) {
 type download struct {
 	open func(at int64) (io.ReadCloser, error)
 	body io.ReadCloser
-	at   int64 // how much was read
+	at   int64 // the offset of the next byte
 	lost int   // connections that were lost since the last byte
 }
 
@@ -223,12 +247,12 @@ func (d *download) Read(p []byte) (int, error) {
 // Close implements io.Closer.
 func (d *download) Close() error { return d.body.Close() }
 
-// write implements target.
-func (b *bucket) write(ctx context.Context, name string, from io.Reader, expected func() int64, check func(io.Reader) error) error {
+// Write implements Target.
+func (b *bucket) Write(ctx context.Context, name string, from io.Reader, expected func() int64, check func(io.Reader) error) error {
 	if err := b.upload(ctx, name, from, expected); err != nil {
 		return err
 	}
-	stored, err := b.read(ctx, name)
+	stored, err := b.Read(ctx, name)
 	if err == nil {
 		err = errors.Join(check(stored), stored.Close())
 	}
@@ -240,9 +264,41 @@ func (b *bucket) write(ctx context.Context, name string, from io.Reader, expecte
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTime)
 		defer cancel()
-		return errors.Join(err, b.remove(ctx, file{name: name}))
+		return errors.Join(err, b.Remove(ctx, File{Name: name}))
 	}
 	return nil
+}
+
+// put keeps the file in memory, because a request needs its checksum, and may have to be repeated.
+func (b *bucket) put(ctx context.Context, name string, from io.Reader, size int64, replace bool) error {
+	if size < 0 {
+		return b.upload(ctx, name, from, func() int64 { return 0 })
+	}
+	content := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
+	if _, err := content.ReadFrom(from); err != nil {
+		return err
+	}
+	if !replace {
+		var absent minio.PutObjectOptions
+		absent.SetMatchETagExcept("*")
+		switch err := b.send(ctx, name, content.Bytes(), absent); minio.ToErrorResponse(err).StatusCode {
+		case http.StatusPreconditionFailed:
+			return nil
+		case http.StatusNotImplemented, http.StatusBadRequest: // the server has no conditional writes
+		default:
+			return b.explain(err)
+		}
+	}
+	return b.explain(b.send(ctx, name, content.Bytes(), minio.PutObjectOptions{}))
+}
+
+// send stores a file with one request.
+func (b *bucket) send(ctx context.Context, name string, content []byte, o minio.PutObjectOptions) error {
+	o.DisableContentSha256 = true
+	body := sentBody{bytes.NewReader(content), watchOf(ctx)}
+	stored, err := b.client.PutObject(ctx, b.name, b.folder+name, body, int64(len(content)), checksum(content), "", o)
+	b.versioned.Store(isVersion(stored.VersionID))
+	return err
 }
 
 // upload stores a file. The file appears in the bucket only when it is complete.
@@ -250,9 +306,7 @@ func (b *bucket) upload(ctx context.Context, name string, from io.Reader, expect
 	key, part := b.folder+name, make([]byte, minPart)
 	n, err := io.ReadFull(from, part)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		stored, err := b.client.PutObject(ctx, b.name, key, bytes.NewReader(part[:n]), int64(n), checksum(part[:n]), "", minio.PutObjectOptions{DisableContentSha256: true})
-		b.versioned = isVersion(stored.VersionID)
-		return b.explain(err)
+		return b.explain(b.send(ctx, name, part[:n], minio.PutObjectOptions{}))
 	}
 	if err != nil {
 		return err
@@ -273,7 +327,7 @@ func (b *bucket) upload(ctx context.Context, name string, from io.Reader, expect
 		if err != nil {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTime)
 			defer cancel()
-			_ = b.remove(ctx, file{name, id}) // if this fails, the next run tries again
+			_ = b.Remove(ctx, File{Name: name, Incomplete: id}) // if this fails, the next run tries again
 		}
 	}()
 	var parts []minio.CompletePart
@@ -281,9 +335,9 @@ func (b *bucket) upload(ctx context.Context, name string, from io.Reader, expect
 	for ended := false; !ended; {
 		number := len(parts) + 1
 		if number > maxParts {
-			return finalf("the backup needs more than %d parts: S3 accepts no more", maxParts)
+			return Finalf("the backup needs more than %d parts: S3 accepts no more", maxParts)
 		}
-		stored, err := b.client.PutObjectPart(ctx, b.name, key, id, number, bytes.NewReader(part[:n]), int64(n),
+		stored, err := b.client.PutObjectPart(ctx, b.name, key, id, number, sentBody{bytes.NewReader(part[:n]), watchOf(ctx)}, int64(n),
 			minio.PutObjectPartOptions{Md5Base64: checksum(part[:n]), DisableContentSha256: true})
 		if err != nil {
 			return b.explain(err)
@@ -302,10 +356,10 @@ func (b *bucket) upload(ctx context.Context, name string, from io.Reader, expect
 		}
 	}
 	stored, err := b.client.CompleteMultipartUpload(ctx, b.name, key, id, parts, minio.PutObjectOptions{})
-	b.versioned = isVersion(stored.VersionID)
+	b.versioned.Store(isVersion(stored.VersionID))
 	if minio.ToErrorResponse(err).Code == minio.NoSuchUpload {
 		// The server does not know this upload any more. Probably an earlier request has completed
-		// it, but the answer was lost. If this is wrong, the file does not exist, and `write` fails
+		// it, but the answer was lost. If this is wrong, the file does not exist, and Write fails
 		// when it reads the file back.
 		return nil
 	}
@@ -349,25 +403,26 @@ func checksum(body []byte) string {
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// remove implements target.
-func (b *bucket) remove(ctx context.Context, old file) error {
-	if old.incomplete == "" {
-		return b.removeComplete(ctx, b.folder+old.name)
+// Remove implements Target.
+func (b *bucket) Remove(ctx context.Context, old File) error {
+	if old.Incomplete == "" {
+		return b.removeComplete(ctx, b.folder+old.Name)
 	}
-	err := b.client.AbortMultipartUpload(ctx, b.name, b.folder+old.name, old.incomplete)
+	err := b.client.AbortMultipartUpload(ctx, b.name, b.folder+old.Name, old.Incomplete)
 	if minio.ToErrorResponse(err).Code == minio.NoSuchUpload {
 		return nil
 	}
 	return b.explain(err)
 }
 
-// errHidden means that a file was deleted, but still needs space.
-var errHidden = errors.New("the bucket keeps deleted files as old versions, which need space: give the credentials the permissions s3:ListBucketVersions and s3:DeleteObjectVersion, or add a lifecycle rule that deletes noncurrent versions")
+// ErrHidden means that a file was deleted, but still needs space.
+var ErrHidden = errors.New("the bucket keeps deleted files as old versions, which need space: give the credentials the permissions " +
+	"s3:ListBucketVersions and s3:DeleteObjectVersion, or add a lifecycle rule that deletes noncurrent versions")
 
 // removeComplete deletes a file. In a bucket with versioning, deleting a file only hides it, and
 // its space is freed when all its versions are deleted
 // (https://docs.aws.amazon.com/AmazonS3/latest/userguide/DeletingObjectVersions.html). If the
-// server refuses this, removeComplete hides the file and returns errHidden: the credentials may
+// server refuses this, removeComplete hides the file and returns ErrHidden: the credentials may
 // lack the permission, or Object Lock protects the file.
 func (b *bucket) removeComplete(ctx context.Context, key string) error {
 	var versions []string
@@ -390,8 +445,9 @@ func (b *bucket) removeComplete(ctx context.Context, key string) error {
 	}
 	err := b.explain(b.client.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{}))
 	// Servers without versions cannot list them.
-	if code := minio.ToErrorResponse(refused).Code; err == nil && refused != nil && (b.versioned || len(versions) > 0) && code != minio.NotImplemented && code != minio.MethodNotAllowed {
-		return errHidden
+	code, versioned := minio.ToErrorResponse(refused).Code, b.versioned.Load() || len(versions) > 0
+	if err == nil && refused != nil && versioned && code != minio.NotImplemented && code != minio.MethodNotAllowed {
+		return ErrHidden
 	}
 	return err
 }
@@ -413,17 +469,18 @@ func (b *bucket) explain(err error) error {
 	}
 	switch answer.Code {
 	case minio.InvalidAccessKeyID:
-		return finalf("the S3 server %s does not know the access key: check the secret with the credentials", server)
+		return Finalf("the S3 server %s does not know the access key: check the secret with the credentials", server)
 	case minio.SignatureDoesNotMatch:
-		return finalf("the S3 server %s refuses the credentials: check the secret access key", server)
+		return Finalf("the S3 server %s refuses the credentials: check the secret access key", server)
 	case minio.AccessDenied:
-		return finalf("the S3 server %s denies access to bucket %s: the credentials need permission to list the bucket, and to read, write and delete objects", server, b.name)
+		return Finalf("the S3 server %s denies access to bucket %s: the credentials need permission to list the "+
+			"bucket, and to read, write and delete objects", server, b.name)
 	case minio.NoSuchBucket:
-		return finalf("the S3 server %s has no bucket %s: create it first", server, b.name)
+		return Finalf("the S3 server %s has no bucket %s: create it first", server, b.name)
 	case "RequestTimeTooSkewed", "RequestExpired":
-		return finalf("the clocks of this manager and of the S3 server %s differ by more than 15 minutes: synchronize them", server)
+		return Finalf("the clocks of this manager and of the S3 server %s differ by more than 15 minutes: synchronize them", server)
 	case minio.AuthorizationHeaderMalformed, "PermanentRedirect", "TemporaryRedirect", "IllegalLocationConstraintException":
-		return finalf("bucket %s is in another region (%s): create the schedule with --s3-region", b.name, cmp.Or(answer.Region, answer.Message))
+		return Finalf("bucket %s is in another region (%s): create the schedule with --s3-region", b.name, cmp.Or(answer.Region, answer.Message))
 	}
 	err = fmt.Errorf("the S3 server %s: %w", server, err)
 	// S3 reports an upload that was too slow with the status 400.
