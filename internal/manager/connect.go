@@ -13,6 +13,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/api"
 	"github.com/cuemby/warren/internal/manager/api/dockerapi"
 	"github.com/cuemby/warren/internal/manager/backup/scheduled"
+	"github.com/cuemby/warren/internal/manager/backup/sets"
 	"github.com/cuemby/warren/internal/manager/cluster/enrollment"
 	"github.com/cuemby/warren/internal/manager/cluster/leadership"
 	"github.com/cuemby/warren/internal/manager/cluster/membership"
@@ -113,6 +114,10 @@ func (m *Manager) newHandler() (handler http.Handler, err error) {
 	m.exchange = relay.New(m.dispatcher)
 	m.dispatcher.DetectCopies(m.exchange.Alive)
 	m.newerImages = newerimages.NewChecker(imageops.ClusterLogins(m.store, m.authority), m.store.TrustedCAs)
+	m.backupSets = sets.New(sets.Options{
+		Store: m.store, Secret: m.authority.OpenSecret, Manager: m.identity.ID, Logger: m.logger,
+		Leading: m.membership.Ready, Permit: requests.CheckBackupSource, Connect: m.enrollment.ConnectForBackups,
+	})
 	options := api.Options{
 		Store:      m.store,
 		Proposer:   m.proposer("api"),
@@ -131,6 +136,7 @@ func (m *Manager) newHandler() (handler http.Handler, err error) {
 		ImageCopies: m.dispatcher.ImageCopies,
 		ImageCauses: m.dispatcher.ImageCauses,
 		Backups:     scheduled.Reader{Worker: m.newBackups(), Remote: m.enrollment.ReadBackupFile},
+		BackupSets:  m.backupSets,
 		Exchange:    m.exchange,
 		Mirrors:     m.dispatcher.MirrorReports(),
 		Credentials: m.credentials,

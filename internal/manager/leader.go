@@ -34,7 +34,7 @@ func (m *Manager) leaderWork(since time.Time) []leadership.Work {
 	}
 	images := newerimages.Worker{Checker: m.newerImages, Store: m.store, Proposer: m.proposer("images"), Logger: m.logger}
 	work := []leadership.Work{m.dispatcher.Run, backUp, m.newAlerts().Run, images.Run, m.comparisons.Run, m.membership.TrackReachable}
-	work = append(work, m.membership.RecordElection, m.membership.LeaveFullDisk, m.membership.PassLeadership)
+	work = append(work, m.membership.RecordElection, m.membership.LeaveFullDisk, m.membership.PassLeadership, m.backupSets.Run)
 	needs := loops.Dependencies{
 		NewID: id.New, LeadingSince: since, Build: admission.ThisBuild(), InUse: m.exchange.InUse,
 		Mirrors: m.dispatcher.MirrorReports(),

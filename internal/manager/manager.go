@@ -13,6 +13,7 @@ import (
 	"github.com/cuemby/warren/internal/daemon/tracing"
 	"github.com/cuemby/warren/internal/manager/api"
 	"github.com/cuemby/warren/internal/manager/api/audit"
+	"github.com/cuemby/warren/internal/manager/backup/sets"
 	"github.com/cuemby/warren/internal/manager/cluster/enrollment"
 	"github.com/cuemby/warren/internal/manager/cluster/leadership"
 	"github.com/cuemby/warren/internal/manager/cluster/membership"
@@ -69,6 +70,7 @@ type Manager struct {
 	enrollment  *enrollment.Enrollment
 	dispatcher  *dispatch.Dispatcher
 	exchange    *relay.Exchange // connects this manager to agents, for calls and backups
+	backupSets  *sets.Store
 	newerImages *newerimages.Checker
 	comparisons *requestcheck.Worker
 

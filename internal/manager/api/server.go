@@ -24,6 +24,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/api/dashboard"
 	"github.com/cuemby/warren/internal/manager/api/dockerapi"
 	"github.com/cuemby/warren/internal/manager/api/registryapi"
+	"github.com/cuemby/warren/internal/manager/backup/sets"
 	"github.com/cuemby/warren/internal/manager/dispatch/imagecopies"
 	"github.com/cuemby/warren/internal/manager/dispatch/relay"
 	"github.com/cuemby/warren/internal/manager/queries/events"
@@ -31,6 +32,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/addressops"
 	"github.com/cuemby/warren/internal/manager/requests/alertops"
+	"github.com/cuemby/warren/internal/manager/requests/backupops"
 	"github.com/cuemby/warren/internal/manager/requests/clusterops"
 	"github.com/cuemby/warren/internal/manager/requests/imageops"
 	"github.com/cuemby/warren/internal/manager/requests/networkops"
@@ -83,6 +85,8 @@ type Options struct {
 	Exchange *relay.Exchange
 	// Backups reads the backups of schedules.
 	Backups volumeops.Backups
+	// BackupSets reads and writes the backups of stacks.
+	BackupSets *sets.Store
 	// Mirrors, which may be nil, contains the nodes' reports about mirrored volumes.
 	Mirrors *mirroring.Reports
 	// Closing is a context that ends when the manager begins to stop. Streams then end, and unary
@@ -297,6 +301,9 @@ func register(o Options, server *connect.Server, explain *explainService) {
 	warrenv1connect.RegisterServiceServiceHandler(server, &serviceops.Handler{Store: o.Store, Write: write, Authority: o.Authority})
 	warrenv1connect.RegisterStackServiceHandler(server, &stackops.Handler{
 		Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Blobs: images,
+	})
+	warrenv1connect.RegisterBackupServiceHandler(server, &backupops.Handler{
+		Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Sets: o.BackupSets,
 	})
 	warrenv1connect.RegisterRouteServiceHandler(server, routesHandler(o))
 	warrenv1connect.RegisterTaskServiceHandler(server, &taskops.Handler{Store: o.Store})

@@ -19,8 +19,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/manager/api"
+	"github.com/cuemby/warren/internal/manager/backup/sets"
 	"github.com/cuemby/warren/internal/manager/dispatch/relay"
 	"github.com/cuemby/warren/internal/manager/queries/events"
+	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
@@ -73,6 +75,7 @@ func Serve(t *testing.T, objects ...state.Object) *Server {
 		Logs:       warrenv1connect.UnimplementedLogServiceHandler{},
 		Exchange:   relay.New(noAgents{}),
 		KeptOutput: func() iter.Seq2[string, *warrenv1.KeptService] { return maps.All(s.Kept) },
+		BackupSets: backupSets(store, s.CA),
 		Closing:    closing,
 		Docker:     true,
 		Logger:     slog.New(slog.NewTextHandler(t.Output(), nil)),
@@ -103,6 +106,13 @@ func Serve(t *testing.T, objects ...state.Object) *Server {
 	s.Watch = warrenv1connect.NewEventServiceClient(rpc.NewClient(client, s.URL))
 	s.Explain = warrenv1connect.NewExplainServiceClient(connect.NewClient(connecthttp.NewTransport(client, s.URL)))
 	return s
+}
+
+func backupSets(store *state.Store, ca *authority.Authority) *sets.Store {
+	return sets.New(sets.Options{
+		Store: store, Secret: ca.OpenSecret, Manager: func() string { return "" }, Logger: slog.New(slog.DiscardHandler),
+		Permit: requests.CheckBackupSource,
+	})
 }
 
 // Call makes a unary call and returns the response.

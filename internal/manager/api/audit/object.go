@@ -35,7 +35,7 @@ type subject struct {
 // naming lists the fields of a request that can contain the name of the object. The first field
 // that is set is used. "spec.name" means the field `name` of the message in the field `spec`.
 var naming = []string{
-	"ref", "refs", "name", "spec.name", "receiver.name", "start.name", "repository", "start.repository",
+	"ref", "refs", "name", "spec.name", "receiver.name", "start.name", "repository", "start.repository", "stack",
 	"role", "addr", "advertise_addr", "task", "start.task", "host", "address", "spec.address", "node", "nodes",
 }
 
@@ -61,6 +61,10 @@ func subjectOf(m proto.Message) subject {
 		s.name += texts.WithPrefix(":", m.GetTag())
 	case *warrenv1.CopyFromTaskRequest:
 		s.path = m.GetPath()
+	case *warrenv1.CopyFromBackupRequest:
+		s.path = m.GetVolume() + ":" + m.GetPath()
+	case *warrenv1.RestoreStackRequest:
+		s.path = m.GetVolume()
 	case *warrenv1.CopyToTaskRequest:
 		s.path = m.GetStart().GetPath()
 	case *warrenv1.ForwardPortRequest:

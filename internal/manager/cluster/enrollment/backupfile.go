@@ -5,14 +5,21 @@ import (
 	"context"
 	"io"
 
+	"connectrpc.com/connect/v2"
+
 	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
+// ConnectForBackups returns a client of the manager at an address. Encrypted data cannot be compressed.
+func (e *Enrollment) ConnectForBackups(addr string) (client *connect.Client, closeClient func()) {
+	return connectTo(addr, e.o.Credentials.ClientConfig(), rpc.Uncompressed)
+}
+
 // ReadBackupFile returns the file of a backup from the disk of the manager at an address.
 func (e *Enrollment) ReadBackupFile(ctx context.Context, addr string, req *warrenv1.ReadBackupFileRequest) (io.ReadCloser, error) {
-	client, closeClient := connectTo(addr, e.o.Credentials.ClientConfig())
+	client, closeClient := e.ConnectForBackups(addr)
 	stream, err := warrenv1connect.NewVolumeServiceClient(client).ReadBackupFile(ctx, req)
 	if err != nil {
 		closeClient()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/cuemby/warren/internal/manager/transport/listener"
 	"github.com/cuemby/warren/internal/rpc"
@@ -27,7 +28,7 @@ func dial(addr string, config *tls.Config) (client warrenv1connect.MembershipSer
 }
 
 // connectTo is like dial, but for all calls of the API.
-func connectTo(addr string, config *tls.Config) (client *connect.Client, closeClient func()) {
+func connectTo(addr string, config *tls.Config, options ...connecthttp.Option) (client *connect.Client, closeClient func()) {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP2(true)
 	transport := &http.Transport{
@@ -37,5 +38,5 @@ func connectTo(addr string, config *tls.Config) (client *connect.Client, closeCl
 		TLSHandshakeTimeout: handshakeTimeout,
 		DialContext:         (&net.Dialer{Timeout: dialTimeout}).DialContext,
 	}
-	return rpc.NewClient(&http.Client{Transport: transport}, "https://"+addr), transport.CloseIdleConnections
+	return rpc.NewClient(&http.Client{Transport: transport}, "https://"+addr, options...), transport.CloseIdleConnections
 }
