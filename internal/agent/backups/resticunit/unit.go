@@ -78,8 +78,8 @@ func arguments(dir, binary, cache string, job Job) []string {
 		// restic prints its progress and each failed request. So SIGPIPE ends it when the agent is gone.
 		"StandardOutput=file:" + dir + "/stdout", "StandardError=file:" + dir + "/stderr", "IgnoreSIGPIPE=no",
 		"KillSignal=SIGKILL", "TimeoutStopSec=2",
-		// Settings such as PrivateDevices= would add /proc, whose links lead out of this root.
-		"RootDirectory=" + dir + "/root", "ProtectSystem=strict",
+		// The links in /proc would lead out of this root. Settings such as ProtectProc= bring it back.
+		"RootDirectory=" + dir + "/root", "ReadOnlyPaths=+/", "MountAPIVFS=no",
 		"BindReadOnlyPaths=" + binary + ":/restic", "BindPaths=" + cache + ":/cache",
 		"PrivateNetwork=yes", "RestrictAddressFamilies=AF_UNIX", "RestrictNamespaces=yes", "NoNewPrivileges=yes",
 		"SystemCallFilter=@system-service", "SystemCallErrorNumber=EPERM", "SystemCallArchitectures=native",
@@ -121,7 +121,8 @@ func arguments(dir, binary, cache string, job Job) []string {
 	for _, variable := range env {
 		args = append(args, "--setenv="+variable)
 	}
-	args = append(args, "--", "/restic", "--json")
+	// The leader answers only when a slow target has a file, and detects stalls itself.
+	args = append(args, "--", "/restic", "--json", "--stuck-request-timeout=24h")
 	for _, arg := range job.Args {
 		args = append(args, strings.ReplaceAll(arg, "$", "$$"))
 	}

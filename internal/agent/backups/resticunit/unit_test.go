@@ -73,7 +73,7 @@ func TestUnitsWithRealSystemd(t *testing.T) {
 func testUnits(t *testing.T) {
 	ctx, repository := t.Context(), restictest.NewRepository(t)
 	runner := New(ctx, "/run/test", t.TempDir())
-	shell(t, `grep -x -e -900 /proc/self/oom_score_adj; grep 'Seccomp:.2' /proc/self/status`)
+	shell(t, `grep 'NoNewPrivs:.1' /proc/self/status`)
 	// run calls `meanwhile` during restic's first request.
 	run := func(ctx context.Context, job Job, meanwhile func()) (string, error) {
 		var once sync.Once
@@ -90,7 +90,7 @@ func testUnits(t *testing.T) {
 		return summary.Snapshot, err
 	}
 	source, target := filepath.Join(t.TempDir(), `a b:$c%n"\`), t.TempDir()
-	shell(t, `mkdir "$1"; cd "$1"; echo a >a; ln a b; ln -s /etc c; mkfifo d; mknod e c 0 0; truncate -s 50M f
+	shell(t, `mkdir "$1"; cd "$1"; echo a >a; ln a b; ln -s /etc c; mkfifo d; mknod e c 1 3; truncate -s 50M f
 		chown -h 70:71 . *; chmod 6700 a; chmod 2700 .`, source)
 	attributes := map[string]string{
 		"user.a": "1", "trusted.b": "2", "security.capability": "\x01\x00\x00\x02\x00\x20" + strings.Repeat("\x00", 14),
@@ -102,7 +102,7 @@ func testUnits(t *testing.T) {
 	}
 	isolated := func() {
 		shell(t, `set -x; cd /proc/$(pgrep -x restic); grep -x 1000 oom_score_adj; test $(cut -d' ' -f19 stat) = 10
-			test ! -e root/etc/passwd -a ! -e root/proc/1 -a ! -w root/ -a ! -w root/restic -a ! ns/net -ef /proc/1/ns/net
+			test ! -e root/etc/passwd; test ! -e root/proc/1; test ! -w root/; test ! -w root/root; test ! -w root/restic; test ! ns/net -ef /proc/1/ns/net
 			grep -E '(memory:|^0::).*/warren-restic-' cgroup; ! grep secret environ cmdline`)
 	}
 	backup := Job{Args: []string{"backup", Data}, Source: source, Mirrored: true}
