@@ -94,7 +94,7 @@ func (c *JobPs) Run(ctx context.Context, s *command.Session) error {
 	perJob, failed := command.Collect(c.Jobs, func(ref string) ([]*warrenv1.TaskEntry, error) {
 		return s.ListTasks(ctx, ref, "", c.RunningOnly())
 	})
-	return c.Show(s, perJob, failed)
+	return c.Show(ctx, s, perJob, failed)
 }
 
 // JobLogs is the command `job logs`.

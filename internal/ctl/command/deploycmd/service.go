@@ -137,7 +137,7 @@ func (c *ServicePs) Run(ctx context.Context, s *command.Session) error {
 	perService, failed := command.Collect(c.Services, func(ref string) ([]*warrenv1.TaskEntry, error) {
 		return s.ListTasks(ctx, ref, "", c.RunningOnly())
 	})
-	return c.Show(s, perService, failed)
+	return c.Show(ctx, s, perService, failed)
 }
 
 // ServiceInspect is the command `service inspect`.

@@ -165,7 +165,7 @@ func (c *StackPs) Run(ctx context.Context, s *command.Session) error {
 			e.Task.ServiceName, e.NodeHostname = e.GetTask().GetServiceId(), e.GetTask().GetNodeId()
 		}
 	}
-	return c.Show(s, [][]*warrenv1.TaskEntry{entries}, nil)
+	return c.Show(ctx, s, [][]*warrenv1.TaskEntry{entries}, nil)
 }
 
 // StackServices is the command `stack services`.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"strings"
 
 	"github.com/cuemby/warren/internal/ctl/command"
@@ -81,7 +82,7 @@ func (l *TaskList) RunningOnly() bool {
 
 // Show lists the tasks of the services or nodes that the user has named. The parameter `failed`
 // contains the errors for services or nodes that could not be read.
-func (l *TaskList) Show(s *command.Session, found [][]*warrenv1.TaskEntry, failed error) error {
+func (l *TaskList) Show(ctx context.Context, s *command.Session, found [][]*warrenv1.TaskEntry, failed error) error {
 	if len(found) == 0 {
 		return failed
 	}
@@ -89,11 +90,31 @@ func (l *TaskList) Show(s *command.Session, found [][]*warrenv1.TaskEntry, faile
 	for _, some := range found {
 		entries = append(entries, some...)
 	}
-	entries, err := allTasks.Filters.Apply(entries, l.Filter, allTasks.Words)
+	entries, err := l.filters(ctx, s, entries).Apply(entries, l.Filter, allTasks.Words)
 	if err != nil {
 		return err
 	}
 	return errors.Join(failed, l.List(s.Out, view.Tasks(entries, s.Now())))
+}
+
+// filters returns the filters for a list of tasks. A node's hostname takes precedence over the ids of other
+// nodes that begin with it.
+func (l *TaskList) filters(ctx context.Context, s *command.Session, entries []*warrenv1.TaskEntry) command.Filters[*warrenv1.TaskEntry] {
+	hostnames := map[string]bool{}
+	for _, e := range entries {
+		hostnames[e.GetNodeHostname()] = true
+	}
+	for _, f := range l.Filter {
+		if v, ok := strings.CutPrefix(f, "node="); ok && !hostnames[v] { // the node may have no tasks
+			node, _ := s.Node(ctx, v) // users of a stack cannot read nodes
+			hostnames[v] = node.GetNode().GetFacts().GetHostname() == v
+		}
+	}
+	filters := maps.Clone(allTasks.Filters)
+	filters["node"] = func(e *warrenv1.TaskEntry, v string) bool {
+		return allTasks.Filters["node"](e, v) && (!hostnames[v] || e.GetNodeHostname() == v)
+	}
+	return filters
 }
 
 // TaskLs is the command `task ls`.
@@ -110,7 +131,7 @@ func (c *TaskLs) Run(ctx context.Context, s *command.Session) error {
 	if err != nil {
 		return err
 	}
-	return c.Show(s, [][]*warrenv1.TaskEntry{entries}, nil)
+	return c.Show(ctx, s, [][]*warrenv1.TaskEntry{entries}, nil)
 }
 
 // TaskInspect is the command `task inspect`.

@@ -110,7 +110,7 @@ func (c *NodePs) Run(ctx context.Context, s *command.Session) error {
 	perNode, failed := command.Collect(c.Nodes, func(ref string) ([]*warrenv1.TaskEntry, error) {
 		return s.ListTasks(ctx, "", ref, c.RunningOnly())
 	})
-	return c.Show(s, perNode, failed)
+	return c.Show(ctx, s, perNode, failed)
 }
 
 // NodeInspect is the command `node inspect`.
