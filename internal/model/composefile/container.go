@@ -15,8 +15,9 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// container converts the keys that services and the steps of pre_start have in common.
-func (e *export) container(c *warrenv1.ContainerSpec, to *yaml.Node) {
+// container converts the keys that services and the steps of pre_start have in common. For a step,
+// `service` is nil.
+func (e *export) container(c *warrenv1.ContainerSpec, service *warrenv1.ServiceSpec, to *yaml.Node) {
 	delete(c.GetLabels(), specs.StackLabel)
 	programKeys.move(c, to)
 	environment(&c.Env, to)
@@ -48,7 +49,7 @@ func (e *export) container(c *warrenv1.ContainerSpec, to *yaml.Node) {
 	c.HostCgroups, c.Umask = false, nil
 	c.Hosts, c.Devices, c.Ulimits, c.NoNewPrivileges, c.Seccomp = nil, nil, nil, false, 0
 	for _, m := range c.GetMounts() {
-		e.mount(m, to)
+		e.mount(m, specs.BackupMethod(service, m), to)
 	}
 	c.Secrets = slices.DeleteFunc(c.GetSecrets(), func(u *warrenv1.SecretUse) bool { return u.GetKind() == specs.FilesKind })
 	for _, u := range c.GetSecrets() {
@@ -64,7 +65,7 @@ func environment(variables *[]string, to *yaml.Node) {
 	*variables = nil
 }
 
-func (e *export) mount(m *warrenv1.Mount, to *yaml.Node) {
+func (e *export) mount(m *warrenv1.Mount, backup warrenv1.BackupMethod, to *yaml.Node) {
 	if m.GetType() == warrenv1.MountType_MOUNT_TYPE_TMPFS {
 		options := m.GetTmpfsOptions()
 		if m.GetTmpfsSizeBytes() != 0 {
@@ -91,6 +92,15 @@ func (e *export) mount(m *warrenv1.Mount, to *yaml.Node) {
 			v.Options = nil // the same as in the declaration
 		}
 		m.Source = e.refer("volumes", m.GetSource())
+	}
+	switch backup {
+	case warrenv1.BackupMethod_BACKUP_METHOD_COMMAND:
+		add(to, "x-warren.backup-volumes", m.GetSource())
+	case warrenv1.BackupMethod_BACKUP_METHOD_FILES, warrenv1.BackupMethod_BACKUP_METHOD_NONE:
+		long := mountKeys.move(m, mapping())
+		set(long, "x-warren.backup", texts.Enum(backup))
+		add(to, "volumes", long)
+		return
 	}
 	if proto.Size(m.GetVolume()) > 0 || m.GetSource() == "" || strings.Contains(m.GetSource()+m.GetTarget(), ":") {
 		add(to, "volumes", mountKeys.move(m, mapping()))
@@ -184,7 +194,7 @@ func (e *export) hooks(task *warrenv1.TaskSpec, to *yaml.Node) {
 	for _, s := range task.GetPreStart() {
 		step := mapping()
 		if s.GetContainer() != nil {
-			e.container(s.GetContainer(), step)
+			e.container(s.GetContainer(), nil, step)
 		}
 		add(to, "pre_start", stepKeys.move(s, step))
 	}

@@ -64,7 +64,8 @@ services:
       secret: ["source=token,env=TOKEN"]
   db:
     image: postgres:17
-    volumes: ["data:/data", "orders:/orders"]
+    volumes: ["data:/data", "orders:/orders", {type: bind, source: /cache, target: /cache, x-warren: {backup: none}}]
+    x-warren: {backup-command: [pg_dump, -Z, 0], restore-command: psql -q, backup-volumes: [data]}
     healthcheck: {test: pg_isready}
     deploy: {mode: global}
   report:
@@ -75,7 +76,7 @@ networks: {outer: {external: true}}
 volumes:
   data: {}
   files: {driver_opts: {type: nfs, o: addr=10.0.0.2, device: ":/files"}}
-  orders: {x-warren: {mirrored: true, size: 20G}}
+  orders: {x-warren: {mirrored: true, size: 20G, backup: files}}
 secrets: {key: {external: true}}
 `
 

@@ -74,6 +74,7 @@ var (
 		"update.manual update-manual", "update.progress_deadline update-progress-deadline",
 		"update.max_unavailable update-max-unavailable", "update.request_check update-request-check",
 		"auto_update.level auto-update", "auto_update.window auto-update-window", "auto_update.min_age auto-update-min-age",
+		"backup.command backup-command", "backup.restore_command restore-command",
 	}.below("", "x-warren")
 )
 

@@ -23,7 +23,10 @@ func (e *export) service(name string, s *warrenv1.ServiceSpec) *yaml.Node {
 	task.Container = cmp.Or(task.GetContainer(), &warrenv1.ContainerSpec{})
 	delete(s.GetLabels(), specs.StackLabel)
 	filesToSteps(task)
-	e.container(task.GetContainer(), to)
+	e.container(task.GetContainer(), s, to)
+	if b := s.GetBackup(); b != nil {
+		b.CommandMounts, b.FileMounts, b.SkippedMounts = nil, nil, nil
+	}
 	for _, p := range s.GetEndpoint().GetPorts() {
 		add(to, "ports", port(p, false))
 	}

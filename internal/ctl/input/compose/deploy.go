@@ -341,7 +341,7 @@ func (s *serviceConverter) extension() {
 	}
 	values := map[string][]string{}
 	for name, value := range flags {
-		if name == scheduleKey || name == routesKey {
+		if name == scheduleKey || name == routesKey || backupKeys[name] != "" {
 			continue
 		}
 		values[name] = []string{fmt.Sprint(value)}

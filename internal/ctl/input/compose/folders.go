@@ -48,7 +48,11 @@ func (c *converter) bindSource(at Position, v *types.ServiceVolumeConfig) string
 		name = c.pathOf(local)
 	}
 	if !path.IsAbs(name) {
+		own := v.Extensions["x-warren"]
 		v.Extensions = types.Extensions{pathKey: name}
+		if own != nil {
+			v.Extensions["x-warren"] = own
+		}
 	}
 	folder := c.stack.Folder(name)
 	if folder == nil && len(c.stack.Spec.GetFolders()) == maxFolders {

@@ -294,6 +294,7 @@ var Keys = []Key{
 	},
 	{Path: "services.*.volumes.[].target"},
 	{Path: "services.*.volumes.[].read_only"},
+	{Path: "services.*.volumes.[].x-warren", Text: "{backup: files} or {backup: none} chooses [how backups save the data](../backups.md)"},
 	{Path: "services.*.volumes.[].consistency", Use: Ignored, Text: "it has an effect only on Docker Desktop"},
 	{Path: "services.*.volumes.[].bind"},
 	{
@@ -421,7 +422,11 @@ var Keys = []Key{
 	{Path: "volumes.*.labels"},
 	{Path: "volumes.*.driver", Use: Refused, Same: []string{"local"}, Text: "volumes are on the nodes or on a file server: remove driver and driver_opts, or write driver_opts with type nfs or cifs"},
 	{Path: "volumes.*.driver_opts", Text: "type, o and device, as for Docker's local driver"},
-	{Path: "volumes.*.x-warren", Text: "{mirrored: true, size: 20G} keeps [equal copies on two nodes](../mirrored-volumes.md)"},
+	{
+		Path: "volumes.*.x-warren",
+		Text: "{mirrored: true, size: 20G} keeps [equal copies on two nodes](../mirrored-volumes.md). " +
+			"{backup: files} or {backup: none} chooses [how backups save the volume](../backups.md)",
+	},
 }
 
 func init() {

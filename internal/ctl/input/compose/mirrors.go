@@ -43,7 +43,7 @@ func (c *converter) mirrorSize(key string, v types.VolumeConfig) int64 {
 		switch {
 		case name == "size" && !chosen:
 			c.note(at(name), name, "volume %s is not mirrored, so its size has no effect: add mirrored: true", key)
-		case name != "size" && name != "mirrored":
+		case name != "size" && name != "mirrored" && name != "backup":
 			c.note(at(name), name, "volume %s: x-warren has no key %s, so it has no effect: write for example %s",
 				key, name, mirrorExample)
 		}

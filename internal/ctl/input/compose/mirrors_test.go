@@ -62,7 +62,7 @@ func TestComposeIgnoredVolumeSettingsWarn(t *testing.T) {
 	const inMount = "volumes: {data: {}}\nservices: {db: {image: postgres, volumes: " +
 		"[{type: volume, source: data, target: /d, x-warren: {mirrored: true, size: 1G}}]}}"
 	for file, want := range map[string]string{
-		withVolume + `{x-warren: {backup: daily}}`:          "has no key backup",
+		withVolume + `{x-warren: {backup: daily}}`:          "backup: daily has no effect",
 		withVolume + `{x-warren: {mirror: true, size: 1G}}`: "has no key mirror",
 		withVolume + `{x-warren: {size: big}}`:              "add mirrored: true",
 		withVolume + `{x-warren: mirrored}`:                 "must be a mapping",

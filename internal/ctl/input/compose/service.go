@@ -71,6 +71,7 @@ func (c *converter) service(key string, from *types.ServiceConfig) {
 	s.restart()
 	s.dependencies()
 	s.extension()
+	s.backup()
 	s.autoUpdate()
 	s.alerts()
 	s.routes()

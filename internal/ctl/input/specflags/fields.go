@@ -582,6 +582,13 @@ var groups = []Group{
 			Help: "Delay before an automatic update, such as 3d. The delay starts when Warren first sees the newer image (default 0s)",
 		},
 	}},
+	{Title: "Backup", Fields: []*Field{ // only stacks have such backups, so only Compose files set these fields
+		{Path: "backup.command", Title: "Command", kind: commandLine},
+		{Path: "backup.restore_command", Title: "Restore command", kind: commandLine},
+		{Path: "backup.command_mounts", Title: "Instead of"},
+		{Path: "backup.file_mounts", Title: "Plain files"},
+		{Path: "backup.skipped_mounts", Title: "Not saved"},
+	}},
 	{Title: "Rollback", Services: true, Fields: []*Field{
 		{Path: "rollback.parallelism", Title: "Parallelism", Flag: "rollback-parallelism", Value: "N", Help: "Number of tasks to replace at a time in a rollback; 0 for all at once (default: as in an update)", kind: parallelism},
 		{

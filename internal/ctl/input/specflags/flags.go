@@ -284,6 +284,7 @@ func (f *flags) update(spec *warrenv1.ServiceSpec) error {
 	if err := f.apply(spec); err != nil {
 		return err
 	}
+	forgetRemovedMounts(spec)
 	return check(before, spec)
 }
 
