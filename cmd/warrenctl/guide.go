@@ -11,7 +11,7 @@ var guide = &help.Guide{
 	},
 	Groups: []help.Group{
 		{Title: "Deploy", Commands: [][2]string{
-			{"stack", "Deploy Compose files"},
+			{"stack", "Deploy Compose files, and back up their data"},
 			{"service", "Scale, update and roll back sets of containers"},
 			{"job", "Run programs that end when their work is done"},
 			{"schedule", "Start jobs at certain times, as cron does"},
@@ -71,6 +71,7 @@ var guide = &help.Guide{
 
 var topics = map[string]string{
 	"stack": "stacks", "stack import": "from-swarm", "stack quota": "users", "stack rollback": "updates",
+	"stack backup": "backups", "stack restore": "backups",
 	"service": "services", "service logs": "containers", "service exec": "containers",
 	"service update": "updates", "service rollback": "updates", "service history": "updates",
 	"service diff": "updates", "service pause": "updates", "service resume": "updates",
@@ -84,7 +85,7 @@ var topics = map[string]string{
 	"dashboard": "monitoring", "top": "monitoring", "events": "monitoring", "alert": "alerts",
 	"system": "machines", "system info": "troubleshooting", "version": "upgrades",
 
-	"volume": "volumes", "volume backup": "backups", "volume restore": "backups",
+	"volume": "volumes", "volume backup": "backup-files", "volume restore": "backups",
 	"volume mirror": "mirrored-volumes", "volume accept": "mirrored-volumes",
 	"secret": "secrets", "config": "secrets",
 
@@ -92,7 +93,7 @@ var topics = map[string]string{
 
 	"cluster": "installation", "cluster check": "failures", "cluster upgrade": "upgrades",
 	"cluster join": "machines", "cluster join-token": "machines", "cluster leave": "machines",
-	"cluster backup": "backups", "cluster restore": "backups", "cluster recover": "managers",
+	"cluster backup": "backup-files", "cluster restore": "backup-files", "cluster recover": "managers",
 	"cluster ca": "security", "cluster unlock": "security", "cluster unlock-key": "security",
 	"machine": "machines", "node": "machines", "node revoke": "security", "node rotate-key": "security",
 	"manager": "managers",
@@ -112,7 +113,10 @@ var usualFlags = map[string]string{
 	"schedule update": "cron timezone overlap image args env-add env-rm secret-add volume-add retries timeout dry-run",
 	"stack deploy": "compose-file env-file profile build with-registry-auth dry-run prune atomic folder output " +
 		"detach quiet timeout",
-	"volume backup": "stop node encrypt passphrase-file schedule timezone to keep s3-endpoint s3-credentials-file",
+	"stack backup":   "schedule to passphrase-file s3-endpoint s3-credentials-file max-pause keep-within dry-run",
+	"stack restore":  "at backup data-only dry-run yes node from passphrase-file s3-endpoint s3-credentials-file",
+	"volume restore": "at backup path output latest replace stop node passphrase-file",
+	"volume backup":  "stop node encrypt passphrase-file schedule timezone to keep s3-endpoint s3-credentials-file",
 	"alert create": "slack-url-file teams-url-file ntfy-url-file pagerduty-key-file webhook email smtp smtp-user " +
 		"smtp-password-file from only-named",
 	"cluster init":   "name advertise-addr listen-addr acme-email node-range vip-range ipv6-range autolock",

@@ -163,10 +163,17 @@ func refusedCommand(user caller.Caller, parsed *kong.Context) error {
 			flags = append(flags, " --"+p.Flag.Name)
 		}
 	}
+	listed := false
 	for _, flag := range append(flags, "") {
-		if err := access.CheckCommand(user, strings.Join(words, " ")+flag); err != nil {
+		name := strings.Join(words, " ") + flag
+		// A listed flag replaces the roles of its command: a stack's operator may run `volume restore --at`.
+		if flag == "" && listed {
+			break
+		}
+		if err := access.CheckCommand(user, name); err != nil {
 			return err
 		}
+		listed = listed || access.RolesFor(name) != nil
 	}
 	return nil
 }

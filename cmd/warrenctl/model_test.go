@@ -128,6 +128,9 @@ var shows = map[string][]string{
 	"stack history":         {"shop", "stack", "number", "spec"},
 	"stack deploy":          {"--dry-run -c COMPOSE shop", "changes"},
 	"stack rollback":        {"--dry-run shop", "changes"},
+	"stack backup save":     {"shop", "id", "at"},
+	"stack backup ls":       {"shop", "id", "at"},
+	"stack restore":         {"--dry-run shop", "backup"},
 	"stack quota":           {"", "stack", "quota", "used"},
 	"schedule ls":           {"", "spec", "nextAt"},
 	"schedule history":      {"report", "number", "state"},
@@ -311,6 +314,7 @@ func TestCommandJSONOutputHasExpectedKeys(t *testing.T) {
 	if err := cluster.Write("shop_web.1", warrenv1.OutputStream_OUTPUT_STREAM_STDOUT, "a line"); err != nil {
 		t.Fatal(err)
 	}
+	do("stack", "backup", "shop", "--to", t.TempDir(), "--passphrase-file", file)
 	do("stack", "quota", "shop", "--tasks", "5")
 	do("user", "create", "anna", "--role", "viewer", "-o", filepath.Join(dir, "anna.yaml"))
 	do("context", "import", filepath.Join(dir, "anna.yaml"), "--name", "anna")

@@ -83,6 +83,7 @@ type Client struct {
 	Secrets   warrenv1connect.SecretServiceClient
 	Images    warrenv1connect.ImageServiceClient
 	Volumes   warrenv1connect.VolumeServiceClient
+	Backups   warrenv1connect.BackupServiceClient
 	Exec      warrenv1connect.ExecServiceClient
 	Schedules warrenv1connect.ScheduleServiceClient
 	Alerts    warrenv1connect.AlertServiceClient
@@ -148,6 +149,7 @@ func New(o Options) (*Client, error) {
 		Secrets:   warrenv1connect.NewSecretServiceClient(api),
 		Images:    warrenv1connect.NewImageServiceClient(api),
 		Volumes:   warrenv1connect.NewVolumeServiceClient(raw),
+		Backups:   warrenv1connect.NewBackupServiceClient(raw),
 		Exec:      warrenv1connect.NewExecServiceClient(raw),
 		Schedules: warrenv1connect.NewScheduleServiceClient(api),
 		Alerts:    warrenv1connect.NewAlertServiceClient(api),

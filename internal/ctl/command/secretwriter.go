@@ -16,8 +16,11 @@ const secretKind = warrenv1.SecretKind_SECRET_KIND_SECRET
 // SecretWriter creates secrets together, and removes them again if a later step fails.
 type SecretWriter struct {
 	Session *Session
-	secrets []*warrenv1.CreateSecretRequest
-	created []string
+	// Schedule is the name of an existing schedule whose own secrets may change. They change only in Commit.
+	Schedule string
+	updates  []*warrenv1.UpdateSecretRequest
+	secrets  []*warrenv1.CreateSecretRequest
+	created  []string
 }
 
 // Add adds a secret to the list of secrets that Write creates. It returns the secret's
@@ -41,7 +44,7 @@ func (w *SecretWriter) Write(ctx context.Context) error {
 		_, err := w.Session.Secrets.CreateSecret(ctx, req)
 		switch connect.CodeOf(err) {
 		case connect.CodeAlreadyExists:
-			_, err = w.Session.Secrets.UpdateSecret(ctx, &warrenv1.UpdateSecretRequest{Kind: secretKind, Name: name, Value: req.GetValue()})
+			w.updates, err = append(w.updates, &warrenv1.UpdateSecretRequest{Kind: secretKind, Name: name, Value: req.GetValue()}), nil
 		default:
 			if err == nil {
 				w.created = append(w.created, name)
@@ -51,7 +54,20 @@ func (w *SecretWriter) Write(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	if w.Schedule != "" {
+		return nil
+	}
+	return w.Commit(ctx)
+}
+
+// Commit gives the existing secrets their new values, unless Write has done so.
+func (w *SecretWriter) Commit(ctx context.Context) error {
+	updates := w.updates
+	w.updates = nil
+	return ForEach(updates, func(req *warrenv1.UpdateSecretRequest) error {
+		_, err := w.Session.Secrets.UpdateSecret(ctx, req)
+		return err
+	})
 }
 
 // checkUnused returns an error if a service or a schedule uses the secret with this name. A new
@@ -72,11 +88,15 @@ func (w *SecretWriter) checkUnused(ctx context.Context, name string) error {
 	}
 	for _, schedule := range schedules {
 		for id := range specs.ScheduleSecrets(schedule.GetSpec()) {
-			if id == specs.SecretID(secretKind, name) {
+			if id == specs.SecretID(secretKind, name) && schedule.GetSpec().GetName() != w.Schedule {
 				users = append(users, schedule.GetSpec().GetName())
 				break
 			}
 		}
+	}
+	if len(users) > 0 && w.Schedule != "" {
+		return fmt.Errorf("secret %s is also used by %s: leave out its value, or change it for all with "+
+			"`warrenctl secret update %[1]s FILE`", name, strings.Join(users, ", "))
 	}
 	if len(users) > 0 {
 		return fmt.Errorf("secret %s already exists, and is used by %s: choose another name for the schedule with --name", name, strings.Join(users, ", "))

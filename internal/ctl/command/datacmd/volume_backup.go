@@ -37,8 +37,7 @@ func (VolumeBackup) Help() string {
 	return "Without --stop, tasks can change files during the backup. Many databases cannot start from such a backup. For them, use " +
 		"--stop or the database's own backup tool.\n\n" +
 		"With --stop, the tasks stay stopped until the backup is complete. For 100 GB at 100 Mbit/s, this takes more than two hours. " +
-		"If this is too long, store the volumes on btrfs, choose a faster target, or let a schedule run the database's own backup " +
-		"program (`warrenctl schedule create`).\n\n" +
+		"`warrenctl stack backup STACK` needs no stop, and uploads only the changes.\n\n" +
 		"Examples:\n\n    warrenctl volume backup --stop pgdata pgdata.tar.zst\n\n    warrenctl volume backup uploads - | ssh store 'cat > uploads.tar.zst'\n\n" +
 		"    warrenctl volume backup --stop pgdata --schedule @daily --to s3://backups/shop --passphrase-file key"
 }
@@ -137,27 +136,36 @@ func (c *VolumeBackup) receive(ctx context.Context, s *command.Session, w io.Wri
 type VolumeRestore struct {
 	Replace bool   `help:"Overwrite a volume that is not empty. If its node is down, the backup is restored on another node."`
 	Latest  bool   `help:"Restore the newest scheduled backup. Waits until the volume's services run."`
-	Detach  bool   `short:"d" help:"With --latest or --stop: do not wait for the services."`
+	Detach  bool   `short:"d" help:"Do not wait until the stopped services run again."`
 	Stop    bool   `help:"Stop the tasks that use the volume until it is restored."`
 	Node    string `short:"n" complete:"node" help:"Node that receives the files (default: the node that has the volume, or the node with the most free space)." placeholder:"NODE"`
 	AddCopy bool   `help:"Restore into a new, separate copy of the volume on --node. Without this flag, the restore fails if the volume exists on other nodes, but not on that node. Use this for services with a task on each node."`
 	Volume  string `arg:"" name:"volume" complete:"volume" help:"Name; the volume is created if it does not exist."`
-	File    string `arg:"" optional:"" help:"Tar archive, which may be compressed with zstd or gzip, and encrypted; - for standard input. Not needed with --latest."`
-	command.PassphraseFlag
+	File    string `arg:"" optional:"" help:"Tar archive, which may be compressed with zstd or gzip, and encrypted; - for standard input. Not needed with --latest, --at or --backup."`
+	stackBackupFlags
 }
 
 // Help returns the text below the usage line.
 func (VolumeRestore) Help() string {
 	return "The volume changes only when the whole archive has arrived. If the command fails or is interrupted, the volume keeps its files.\n\n" +
-		"Examples:\n\n    warrenctl volume restore pgdata --latest --replace\n\n    warrenctl volume restore --stop --replace pgdata pgdata.tar.zst\n\n" +
+		"--at and --backup read the backups of the volume's stack instead. The command then asks, unless you give --yes or " +
+		"--replace, and stops the volume's tasks by itself.\n\n" +
+		"Examples:\n\n    warrenctl volume restore shop_uploads --at 03:00 --path avatars/7.png --output .\n\n" +
+		"    warrenctl volume restore pgdata --latest --replace\n\n    warrenctl volume restore --stop --replace pgdata pgdata.tar.zst\n\n" +
 		"    docker run --rm -v pgdata:/data busybox tar c -C /data . | warrenctl volume restore pgdata -"
 }
 
 // Run runs the command.
 func (c *VolumeRestore) Run(ctx context.Context, s *command.Session) error {
+	others := c.stackBackupFlags
+	others.PassphraseFile = ""
 	switch {
+	case c.At != nil || c.Backup != nil:
+		return c.restoreFromStack(ctx, s)
+	case others != stackBackupFlags{}:
+		return failure.Usagef("these flags are for the backups of a stack: choose one with --backup or --at, such as --at now")
 	case c.Latest == (c.File != ""):
-		return failure.Usagef("name either a file or --latest")
+		return failure.Usagef("name either a file or --latest, or a backup of the volume's stack with --at")
 	case c.Latest && c.PassphraseFile != "":
 		return failure.Usagef("--latest needs no --passphrase-file: the managers have the passphrase of the schedule")
 	}
@@ -171,6 +179,7 @@ func (c *VolumeRestore) Run(ctx context.Context, s *command.Session) error {
 	var err error
 	if c.Latest {
 		waiting, err = c.restoreLatest(ctx, s)
+		err = c.pointToStack(ctx, s, err)
 	} else {
 		err = c.restoreFile(ctx, s)
 	}

@@ -2,7 +2,6 @@ package datacmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -196,16 +195,9 @@ func (c *VolumeAccept) Run(ctx context.Context, s *command.Session) error {
 	case c.DryRun:
 		s.Err.Printf("Nothing has changed.")
 		return nil
-	case c.Force:
-	case s.InputTerminal() == nil:
-		return failure.Usagef("there is no terminal for the confirmation: give --force")
-	default:
-		got, err := s.Ask(ctx, "Accept this copy? [y/N]")
-		if err != nil {
+	case !c.Force:
+		if err := confirm(ctx, s, "Accept this copy?", "--force"); err != nil {
 			return err
-		}
-		if word := strings.ToLower(got); word != "y" && word != "yes" {
-			return errors.New("nothing was changed")
 		}
 	}
 	// With the version, the managers refuse if the loss is no longer the one that the user has seen.

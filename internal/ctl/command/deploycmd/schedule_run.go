@@ -68,7 +68,7 @@ func (c *ScheduleRun) Run(ctx context.Context, s *command.Session) error {
 	case run.GetState() != warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_COMPLETE:
 		return fmt.Errorf("run %d of %s: %s", run.GetNumber(), c.Schedule, cmp.Or(run.GetMessage(), view.RunResult(run.GetState())))
 	}
-	return s.Print(run.GetFile())
+	return s.Print(cmp.Or(run.GetBackupId(), run.GetFile()))
 }
 
 // awaitRecordedResult waits until a schedule has recorded the result of a job that has ended, so that the

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/command"
+	"github.com/cuemby/warren/internal/ctl/command/datacmd"
 	"github.com/cuemby/warren/internal/ctl/command/lookcmd"
 	"github.com/cuemby/warren/internal/ctl/input/compose"
 	"github.com/cuemby/warren/internal/ctl/output"
@@ -26,17 +27,19 @@ type Stack struct {
 	// Docker had this flag while it could also deploy to Kubernetes. Old scripts still use it.
 	Orchestrator string `hidden:"" enum:"swarm,all" default:"swarm"`
 
-	Deploy   StackDeploy   `cmd:"" aliases:"up" help:"Create or update a stack from Compose files."`
-	Ls       StackLs       `cmd:"" aliases:"list" help:"List stacks."`
-	Ps       StackPs       `cmd:"" aliases:"tasks" help:"List the tasks of a stack, with their errors."`
-	Services StackServices `cmd:"" help:"List the services of a stack."`
-	Logs     StackLogs     `cmd:"" aliases:"log" help:"Show the logs of all services of a stack."`
-	Config   StackConfig   `cmd:"" manager:"none" help:"Check Compose files, and print them as one file."`
-	Import   StackImport   `cmd:"" manager:"none" help:"Write Compose files for the stacks of a Docker Swarm."`
-	History  StackHistory  `cmd:"" help:"List the stored deploys of a stack."`
-	Rollback StackRollback `cmd:"" aliases:"undo" help:"Return a stack to an earlier deploy."`
-	Quota    StackQuota    `cmd:"" aliases:"quotas" help:"Set or list quotas: limits for a stack's CPUs, memory and tasks."`
-	Rm       StackRm       `cmd:"" aliases:"remove,delete,down" help:"Remove stacks."`
+	Deploy   StackDeploy         `cmd:"" aliases:"up" help:"Create or update a stack from Compose files."`
+	Ls       StackLs             `cmd:"" aliases:"list" help:"List stacks."`
+	Ps       StackPs             `cmd:"" aliases:"tasks" help:"List the tasks of a stack, with their errors."`
+	Services StackServices       `cmd:"" help:"List the services of a stack."`
+	Logs     StackLogs           `cmd:"" aliases:"log" help:"Show the logs of all services of a stack."`
+	Config   StackConfig         `cmd:"" manager:"none" help:"Check Compose files, and print them as one file."`
+	Import   StackImport         `cmd:"" manager:"none" help:"Write Compose files for the stacks of a Docker Swarm."`
+	History  StackHistory        `cmd:"" help:"List the stored deploys of a stack."`
+	Rollback StackRollback       `cmd:"" aliases:"undo" help:"Return a stack to an earlier deploy."`
+	Backup   datacmd.StackBackup `cmd:"" aliases:"backups" help:"Back up a stack with its data, now or on a schedule."`
+	Restore  StackRestore        `cmd:"" help:"Return a stack with its data to a backup."`
+	Quota    StackQuota          `cmd:"" aliases:"quotas" help:"Set or list quotas: limits for a stack's CPUs, memory and tasks."`
+	Rm       StackRm             `cmd:"" aliases:"remove,delete,down" help:"Remove stacks."`
 }
 
 // stackFiles contains the flags that select Compose files.

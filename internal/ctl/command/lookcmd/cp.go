@@ -78,8 +78,8 @@ func splitTaskPath(arg string) (task, path string) {
 	return task, path
 }
 
-// localPath returns the absolute path of a file on this machine.
-func localPath(path string) (string, error) {
+// LocalPath returns the absolute path of a file on this machine.
+func LocalPath(path string) (string, error) {
 	if drive := filepath.VolumeName(path); drive != "" { // only on Windows
 		return drive + filecopy.Absolute("/", filepath.ToSlash(path[len(drive):])), nil
 	}
@@ -90,7 +90,7 @@ func localPath(path string) (string, error) {
 func (c *Cp) fromTask(ctx context.Context, s *command.Session, task, source string) error {
 	var to *filecopy.Location
 	if c.Destination != "-" {
-		path, err := localPath(c.Destination)
+		path, err := LocalPath(c.Destination)
 		if err != nil {
 			return err
 		}
@@ -183,7 +183,7 @@ func (d *download) Read(b []byte) (int, error) {
 func (c *Cp) toTask(ctx context.Context, s *command.Session, task, destination string) error {
 	var from *filecopy.Location
 	if c.Source != "-" {
-		path, err := localPath(c.Source)
+		path, err := LocalPath(c.Source)
 		if err != nil {
 			return err
 		}

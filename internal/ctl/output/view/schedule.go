@@ -12,7 +12,9 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/input/specflags"
 	"github.com/cuemby/warren/internal/ctl/output"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
+	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -116,6 +118,8 @@ func starts(spec *warrenv1.ScheduleSpec) string {
 	switch {
 	case spec.GetClusterBackup() != nil:
 		return "backup of the cluster to " + spec.GetClusterBackup().GetTo()
+	case spec.GetStackBackup() != nil:
+		return "backup of stack " + spec.GetStackBackup().GetStack() + texts.WithPrefix(" to ", specs.BackupOf(spec).GetTo())
 	case spec.GetVolumeBackup() != nil:
 		return "backup of volume " + spec.GetVolumeBackup().GetVolume() + " to " + spec.GetVolumeBackup().GetBackup().GetTo()
 	}
@@ -150,7 +154,7 @@ func ScheduleRuns(s *warrenv1.Schedule, now time.Time) *output.Table {
 			ID: number, Name: number, Object: r,
 			Cells: []output.Cell{
 				cell(number), at(r.GetDueAt()), at(r.GetStartedAt()), cell(runTime(r, now)),
-				{Text: capital(RunResult(r.GetState())), Colour: runColour(r)}, cell(code), cell(cmp.Or(r.GetFile(), r.GetServiceName())),
+				{Text: capital(RunResult(r.GetState())), Colour: runColour(r)}, cell(code), cell(cmp.Or(r.GetBackupId(), r.GetFile(), r.GetServiceName())),
 				cell(r.GetMessage()), cell(r.GetBy()), cell(size), cell(r.GetManager()),
 			},
 		})
@@ -190,6 +194,17 @@ func Schedule(s *warrenv1.Schedule, next []time.Time, now time.Time) string {
 	p.say("Missed runs", specflags.Missed(spec))
 	p.say("Last run", runState(LastRun(s), now))
 	p.say("Starts", starts(spec))
+	if b := spec.GetStackBackup(); b != nil {
+		within, daily, monthly := specs.KeptStackBackups(b)
+		p.say("Keeps", fmt.Sprintf("all backups of %s, %d daily, %d monthly", times.FormatDuration(within), daily, monthly))
+		p.say("Max pause", times.FormatDuration(specs.MaxPause(b)))
+		for _, r := range slices.Backward(s.GetRuns()) {
+			if r.GetBackupId() != "" {
+				p.say("Last backup", r.GetBackupId()+" ("+Ago(r.GetStartedAt(), now)+")")
+				break
+			}
+		}
+	}
 	p.pairs("Labels", spec.GetLabels())
 	if spec.GetJob() != nil {
 		p.fields(spec.GetJob())

@@ -14,9 +14,11 @@ import (
 
 // Stacks returns the table of `stack ls`.
 func Stacks(entries []*warrenv1.StackEntry, now time.Time) *output.Table {
+	saved := slices.ContainsFunc(entries, func(e *warrenv1.StackEntry) bool { return e.GetLastBackupAt() != nil })
 	t := &output.Table{Columns: []output.Column{
 		{Title: "NAME", Key: "Name"}, {Title: "SERVICES", Key: "Services"}, {Title: "CONVERGED", Key: "Converged"},
 		{Title: "DEPLOY", Key: "Deploy"}, {Title: "UPDATED", Key: "Updated"}, {Title: "CREATED", Key: "Created", Wide: true},
+		{Title: "LAST BACKUP", Key: "LastBackup", Wide: !saved},
 	}}
 	for _, e := range entries {
 		s := e.GetStack()
@@ -31,6 +33,7 @@ func Stacks(entries []*warrenv1.StackEntry, now time.Time) *output.Table {
 			Cells: []output.Cell{
 				cell(name), number(e.GetServiceCount()), converged, number(s.GetDeploy()),
 				cell(Ago(s.GetMeta().GetUpdatedAt(), now)), cell(Ago(s.GetMeta().GetCreatedAt(), now)),
+				cell(Ago(e.GetLastBackupAt(), now)),
 			},
 		})
 	}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
@@ -27,7 +29,7 @@ func IsUnknown(e *warrenv1.VolumeEntry) bool {
 
 // Volumes returns the table of `volume ls`.
 func Volumes(entries []*warrenv1.VolumeEntry, now time.Time) *output.Table {
-	saved := slices.ContainsFunc(entries, func(e *warrenv1.VolumeEntry) bool { return e.GetLastBackup() != nil })
+	saved := slices.ContainsFunc(entries, func(e *warrenv1.VolumeEntry) bool { return savedAt(e) != nil })
 	folders := slices.ContainsFunc(entries, func(e *warrenv1.VolumeEntry) bool { return e.GetVolume().GetSpec().GetFolder() != nil })
 	mirrors := slices.ContainsFunc(entries, func(e *warrenv1.VolumeEntry) bool { return MirrorState(e) != "" })
 	t := &output.Table{Columns: []output.Column{
@@ -62,7 +64,7 @@ func Volumes(entries []*warrenv1.VolumeEntry, now time.Time) *output.Table {
 				cell(spec.GetName()), kind, cell(volumeSize(e)),
 				cell(strings.Join(nodes, ",")), cell(strings.Join(e.GetServices(), ",")),
 				cell(VolumeDriver(spec)), cell(Ago(e.GetVolume().GetMeta().GetCreatedAt(), now)), cell(strings.Join(sortedPairs(spec.GetLabels()), ",")),
-				cell(Ago(e.GetLastBackup().GetAt(), now)), cell(FolderOf(spec.GetFolder())), mirrorCell(e),
+				cell(Ago(savedAt(e), now)), cell(FolderOf(spec.GetFolder())), mirrorCell(e),
 			},
 		})
 	}
@@ -131,11 +133,20 @@ func Volume(e *warrenv1.VolumeEntry, now time.Time) string {
 		p.list("Copies", copies)
 	}
 	p.mirror(e, now)
+	p.say("Stack backup", Ago(e.GetStackBackupAt(), now))
 	if b := e.GetLastBackup(); b != nil {
 		p.say("Last backup", LastBackup(b, now))
 	}
 	p.say("Condition", Condition(e.GetCondition(), now))
 	return p.String()
+}
+
+// savedAt returns the time of the last backup of a volume or of its stack, or nil.
+func savedAt(e *warrenv1.VolumeEntry) *timestamppb.Timestamp {
+	if own := e.GetLastBackup().GetAt(); own.AsTime().After(e.GetStackBackupAt().AsTime()) {
+		return own
+	}
+	return e.GetStackBackupAt()
 }
 
 // LastBackup describes a backup that a schedule has written.
