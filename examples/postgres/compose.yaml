@@ -40,16 +40,5 @@ services:
     x-warren:
       secret: ["source=notes-password,env=PGPASSWORD"]
 
-  # A failed dump does not replace the last good one.
-  dump:
-    <<: *client
-    command: sh -c 'pg_dump -Fc -f /dumps/new && mv /dumps/new /dumps/db.dump'
-    volumes: ["dumps:/dumps"]
-    x-warren:
-      # This service runs only at these times: every day at 3:00 UTC.
-      schedule: "0 3 * * *"
-      secret: ["source=notes-password,env=PGPASSWORD"]
-
 volumes:
   data:
-  dumps:
