@@ -16,6 +16,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/logs"
+	"github.com/cuemby/warren/internal/agent/runtime/freezer"
 	"github.com/cuemby/warren/internal/agent/volumes"
 	"github.com/cuemby/warren/internal/agent/workload"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -32,6 +33,9 @@ func TestMain(m *testing.M) {
 	}
 	if len(os.Args) > 1 && os.Args[1] == volumes.HelperCommand {
 		os.Exit(volumes.Help(os.Stdin, os.Stdout))
+	}
+	if len(os.Args) > 1 && os.Args[1] == freezer.HelperCommand {
+		os.Exit(freezer.Help(os.Stdin, os.Stdout))
 	}
 	code := m.Run()
 	if dir := containerdlab.Stop(); dir != "" {

@@ -277,8 +277,13 @@ func (r *Runtime) createProcess(ctx context.Context, c workload.Container, spec 
 
 // Start starts the program of a created container. It returns no error if the program runs already.
 func (r *Runtime) Start(ctx context.Context, id string) (workload.Process, error) {
+	done, err := r.awaitThaw(ctx, id)
+	if err != nil {
+		return workload.Process{}, err
+	}
+	defer done()
 	var process workload.Process
-	err := r.do(ctx, func(ctx context.Context) error {
+	err = r.do(ctx, func(ctx context.Context) error {
 		response, err := r.client.TaskService().Start(ctx, &tasks.StartRequest{ContainerID: id})
 		if err = errgrpc.ToNative(err); err == nil {
 			process.Pid = response.GetPid()

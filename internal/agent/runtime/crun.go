@@ -67,6 +67,8 @@ func (r *Runtime) createTask(ctx context.Context, request *tasks.CreateTaskReque
 	if r.options.Crun {
 		withPipes(request.GetTerminal(), &request.Stdin, &request.Stdout, &request.Stderr)
 	}
+	r.pauses.update(func() { r.pauses.creating[request.GetContainerID()] = true })
+	defer r.pauses.update(func() { delete(r.pauses.creating, request.GetContainerID()) })
 	return r.client.TaskService().Create(ctx, request)
 }
 

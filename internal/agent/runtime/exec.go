@@ -49,6 +49,11 @@ func (r *Runtime) Exec(ctx context.Context, e workload.Exec, launched func()) (w
 }
 
 func (r *Runtime) exec(ctx context.Context, e workload.Exec, launched func()) (result workload.Execution, err error) {
+	done, err := r.awaitThaw(ctx, e.Container)
+	if err != nil {
+		return workload.Execution{}, err
+	}
+	defer done()
 	launching, cancel := context.WithTimeout(ctx, launchTimeout)
 	defer cancel()
 	process, err := r.execProcess(launching, e)
@@ -88,6 +93,7 @@ func (r *Runtime) exec(ctx context.Context, e workload.Exec, launched func()) (r
 		}
 		return workload.Execution{}, err
 	}
+	done()
 	launched()
 	result, err = x.await(ctx, pipe)
 	if problem, missing := initproc.Failure(process.Args, result.Code, result.Output); err == nil && problem != "" {

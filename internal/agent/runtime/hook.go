@@ -57,7 +57,11 @@ func (r *Runtime) runHook(ctx context.Context, h workload.Hook) (workload.Execut
 		pipe.Close()
 		return workload.Execution{}, err
 	}
+	paused := r.Paused()
 	args, err := x.startHook(ctx, h)
+	if !h.Deadline.IsZero() {
+		h.Deadline = h.Deadline.Add(r.Paused() - paused) // it may have waited for a backup
+	}
 	if err != nil {
 		pipe.Close()
 		writer.Close()
@@ -89,6 +93,11 @@ func (r *Runtime) runHook(ctx context.Context, h workload.Hook) (workload.Execut
 
 // startHook starts the command unless it was started before. It returns the command line of a new process.
 func (x *execution) startHook(ctx context.Context, h workload.Hook) (args []string, err error) {
+	done, err := x.awaitThaw(ctx, h.Container)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
 	ctx, cancel := context.WithTimeout(ctx, launchTimeout)
 	defer cancel()
 	service := x.client.TaskService()

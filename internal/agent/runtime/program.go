@@ -91,13 +91,19 @@ type RunningProgram struct {
 // container's first process. The caller must close the program. Errors that the user can correct are
 // a *StartError.
 func (r *Runtime) StartProgram(ctx context.Context, p Program) (*RunningProgram, error) {
+	done, err := r.awaitThaw(ctx, p.Container)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
 	ctx, cancel := context.WithTimeout(r.context(ctx), launchTimeout)
 	defer cancel()
 	if len(p.Command) == 0 {
 		p.Command = anyShell
 	}
 	running := &RunningProgram{runtime: r, container: p.Container, id: userPrefix + r.run[:runDigits] + "-" + rand.Text()[:runDigits]}
-	err := running.start(ctx, p)
+	err = running.start(ctx, p)
+	done()
 	if err == nil {
 		return running, nil
 	}

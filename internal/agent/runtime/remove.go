@@ -67,6 +67,11 @@ const cleanupTime = 5 * time.Second
 // just died, calls fail with a closed connection until containerd has cleaned up. removeProcess
 // retries until then.
 func (r *Runtime) removeProcess(ctx context.Context, id string) error {
+	done, err := r.awaitThaw(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer done()
 	deadline := time.Now().Add(cleanupTime)
 	for {
 		err := r.endProcess(ctx, id)

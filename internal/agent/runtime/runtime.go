@@ -75,6 +75,8 @@ type Runtime struct {
 	shim     containers.RuntimeInfo
 	appArmor *appArmor
 
+	pauses pauses
+
 	choosing sync.Mutex
 	claimed  map[string][]string // devices by the id of the container that is being created
 
@@ -113,7 +115,7 @@ func Open(ctx context.Context, o Options) (*Runtime, error) {
 		return nil, fmt.Errorf("open the container runtime: %w", err)
 	}
 	cgroups := cgroupVersion()
-	return &Runtime{
+	r := &Runtime{
 		Images:        store,
 		options:       o,
 		logger:        o.Logger,
@@ -127,7 +129,10 @@ func Open(ctx context.Context, o Options) (*Runtime, error) {
 		containers:    make(map[string]*output),
 		pids:          make(map[string]uint32),
 		awaitingKills: make(map[string]bool),
-	}, nil
+		pauses:        pauses{changed: make(chan struct{}), busy: map[string]int{}, creating: map[string]bool{}},
+	}
+	r.thawLeftovers()
+	return r, nil
 }
 
 // expect records the pid of a container's first process. Only the exit of this process is reported.

@@ -16,7 +16,12 @@ import (
 // Signal sends a signal to a container's first process. It returns nil if the process has ended or
 // there is no such container.
 func (r *Runtime) Signal(ctx context.Context, id string, signal syscall.Signal) error {
-	err := r.do(ctx, func(ctx context.Context) error {
+	done, err := r.awaitThaw(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer done()
+	err = r.do(ctx, func(ctx context.Context) error {
 		_, err := r.client.TaskService().Kill(ctx, &tasks.KillRequest{ContainerID: id, Signal: uint32(signal)})
 		return errgrpc.ToNative(err)
 	})

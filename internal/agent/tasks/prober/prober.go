@@ -33,6 +33,8 @@ type Options struct {
 	// outcome (succeeded, failed, or unknown if the node could not make the probe) and its
 	// duration. It must return quickly.
 	Observe func(kind, outcome string, took time.Duration)
+	// Paused, if set, returns for how long backups have frozen containers of the node in total.
+	Paused func() time.Duration
 	// Probe, if set, is called instead of making real probes.
 	Probe func(ctx context.Context, at Target) Result
 }
@@ -51,6 +53,9 @@ func New(o Options) (*Prober, error) {
 	home, err := unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("open the node's network namespace: %w", err)
+	}
+	if o.Paused == nil {
+		o.Paused = func() time.Duration { return 0 }
 	}
 	cpus := int64(runtime.GOMAXPROCS(0))
 	return &Prober{
@@ -148,9 +153,14 @@ func (w *watch) probe() time.Duration {
 	release := sync.OnceFunc(func() { slots.Release(1) })
 	defer release()
 
-	began := time.Now()
+	began, paused := time.Now(), w.prober.options.Paused()
 	result := w.ask(release)
 	ended := time.Now()
+	// The pause of another container counts, too: the program may have waited for its database. A
+	// pause that is short compared with the probe explains no failure.
+	if result.outcome == failed && w.prober.options.Paused()-paused > ended.Sub(began)/10 {
+		result = Unknown("a backup has paused tasks")
+	}
 	if w.ctx.Err() != nil {
 		return 0
 	}
