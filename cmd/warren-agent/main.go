@@ -21,8 +21,10 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/cuemby/warren/internal/agent"
+	"github.com/cuemby/warren/internal/agent/backups/localcopy"
 	"github.com/cuemby/warren/internal/agent/mirrors"
 	"github.com/cuemby/warren/internal/agent/runtime"
+	"github.com/cuemby/warren/internal/agent/runtime/freezer"
 	"github.com/cuemby/warren/internal/agent/tasks/exec"
 	"github.com/cuemby/warren/internal/agent/volumes"
 	"github.com/cuemby/warren/internal/daemon"
@@ -41,6 +43,7 @@ const (
 // helpers contains the helper processes that the agent starts from its own binary, by their argument.
 var helpers = map[string]func(stdin io.Reader, stdout io.Writer) int{
 	volumes.HelperCommand: volumes.Help, mirrors.HelperCommand: mirrors.Help, exec.HelperCommand: exec.Help,
+	localcopy.HelperCommand: localcopy.Help, freezer.HelperCommand: freezer.Help,
 }
 
 func run(args []string, stdout, stderr io.Writer) int {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cuemby/warren/internal/agent/backups"
 	"github.com/cuemby/warren/internal/agent/cluster/control"
 	"github.com/cuemby/warren/internal/agent/cluster/membership"
 	"github.com/cuemby/warren/internal/agent/cluster/session"
@@ -92,9 +93,10 @@ type agent struct {
 	shared    session.SharedFiles
 
 	// Started by start.
-	tasks  *supervisor.Supervisor
-	inside inside
-	copies *diskspace.Copies
+	tasks   *supervisor.Supervisor
+	inside  inside
+	backups *backups.Server
+	copies  *diskspace.Copies
 	// electionsEnded is closed when the floating addresses are handed over, or left for the next agent.
 	electionsEnded chan struct{}
 
@@ -208,7 +210,7 @@ func (a *agent) openMachine(ctx context.Context) error {
 	}
 	a.opened.add(a.runtime.Close)
 
-	if a.prober, err = prober.New(prober.Options{Executor: a.runtime, Observe: a.metrics.Probed}); err != nil {
+	if a.prober, err = prober.New(prober.Options{Executor: a.runtime, Paused: a.runtime.Paused, Observe: a.metrics.Probed}); err != nil {
 		return err
 	}
 	a.opened.add(a.prober.Close)
@@ -357,6 +359,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	}
 	a.opened.add(func() error { stop(); a.tasks.Wait(); return nil })
 	a.mirrors.Tasks = a.tasks
+	a.startBackups(ctx)
 	a.forwarder.Report(a.tasks.SetLogError)
 	a.opened.run(ctx, func(ctx context.Context) { a.secrets.Collect(ctx, a.tasks.Tasks) })
 	// Do this only after the supervisor has started, because its start records which volumes the
@@ -392,7 +395,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 		}),
 		facts: a.facts,
 		Keeper: diskspace.New(diskspace.Options{
-			Engine: a.runtime.Images, Tasks: a.tasks.Tasks, Kept: a.copies.Keeps, Retention: a.ImageRetention,
+			Engine: a.runtime.Images, Tasks: a.tasks.Tasks, Kept: a.copies.Keeps, Retention: a.ImageRetention, BackupCopiesDir: a.backupCopiesDir(),
 			DataDir: a.DataDir, OutputDir: a.outputDir(), VolumeDir: a.volumes.Dir(), NamedVolumeDir: a.volumes.NamedDir(), Output: a.output, Logger: a.Logger,
 		}),
 	}
@@ -469,6 +472,7 @@ func (a *agent) session(ctx context.Context, mine *pki.Credentials, onChange fun
 		Images:       nodeImages{a.runtime.Images, a.copies},
 		VolumeFiles:  transfer.Transfer{Store: a.volumes, Tasks: a.tasks},
 		Exec:         &exec.Server{Runtime: a.runtime, Tasks: a.tasks.Tasks, Claim: a.tasks.Claim, Dial: a.prober.Dial},
+		BackUp:       a.backups.BackUp,
 		Pushes:       &uploads.Server{Images: a.runtime.Images},
 		Upgrades:     upgrade.New(ctx, filepath.Join(a.RunDir, "upgrade"), upgrade.ManagerSocket),
 		Logins:       &a.logins,

@@ -25,10 +25,11 @@ func (a *agent) openMirrors() {
 	})
 }
 
-// moreFacts adds the facts about floating addresses and mirrored volumes.
+// moreFacts adds the facts about floating addresses, mirrored volumes and backups.
 func (a *agent) moreFacts(f *warrenv1.NodeFacts) {
 	a.addressFacts(f)
 	f.Features, f.Mirrors = append(f.Features, warrenv1.AgentFeature_AGENT_FEATURE_MIRRORS), a.mirrors.Support()
+	f.Features = append(f.Features, warrenv1.AgentFeature_AGENT_FEATURE_STACK_BACKUPS)
 	// The list is replaced whenever the free space has changed enough for a report.
 	now := f.GetFileSystems()
 	if before := a.fileSystems.Swap(&now); before != nil && !slices.Equal(*before, now) {

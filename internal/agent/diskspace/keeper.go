@@ -55,7 +55,9 @@ type Options struct {
 	// volumes. Named volumes are not measured here, because they may be large: see
 	// volumes.Store.Sizes.
 	DataDir, OutputDir, VolumeDir, NamedVolumeDir string
-	Logger                                        *slog.Logger
+	// BackupCopiesDir is in DataDir, and has the local copies for backups of stacks.
+	BackupCopiesDir string
+	Logger          *slog.Logger
 	// Output is the stored output of tasks.
 	Output Output
 }
@@ -276,12 +278,16 @@ func (k *Keeper) Disk(ctx context.Context) (*warrenv1.NodeDisk, error) {
 		return nil, fmt.Errorf("measure the size of the tasks' output: %w", err)
 	}
 	usage.KeptOutputBytes = uint64(k.Output.KeptSize())
-	if usage.DataBytes, _, err = measure(ctx, k.DataDir, k.OutputDir, k.VolumeDir, k.NamedVolumeDir); err != nil {
+	if usage.DataBytes, _, err = measure(ctx, k.DataDir, k.OutputDir, k.VolumeDir, k.NamedVolumeDir, k.BackupCopiesDir); err != nil {
 		return nil, fmt.Errorf("measure the size of the agent's data: %w", err)
 	}
 	usage.Folders = append([]*warrenv1.FolderUsage{
 		{Path: k.DataDir, Bytes: usage.GetDataBytes()}, {Path: k.OutputDir, Bytes: usage.GetOutputBytes()}, {Path: k.VolumeDir, Bytes: volumes},
 	}, k.neighbours(ctx)...)
+	if copies, _, _ := measure(ctx, k.BackupCopiesDir); copies > 0 { // after an error, it is a lower bound
+		usage.DataBytes += copies
+		usage.Folders = append(usage.Folders, &warrenv1.FolderUsage{Path: k.BackupCopiesDir, Bytes: copies})
+	}
 	return usage, nil
 }
 

@@ -36,13 +36,8 @@ func (c *Client) run(ctx context.Context, id string, j job, s helperproc.Stream)
 		release()
 		return err
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := c.untilWithdrawn(ctx, id)
 	defer cancel(nil)
-	go func() {
-		if c.await(ctx, func() bool { return c.isWithdrawn(id) }) == nil {
-			cancel(errWithdrawn)
-		}
-	}()
 	process, err := helperproc.Start(HelperCommand, j)
 	if err != nil {
 		release()
@@ -56,6 +51,36 @@ func (c *Client) run(ctx context.Context, id string, j job, s helperproc.Stream)
 		return workload.Transient(err) // the daemon kills the users of a volume that it takes down
 	}
 	return err
+}
+
+// Use waits until a volume is mounted, and calls `use` with a lease. The context of `use` ends when
+// the volume is withdrawn, and Use then fails. Only other processes may open the folder.
+func (c *Client) Use(ctx context.Context, id string, use func(ctx context.Context, dir string) error) error {
+	if err := c.awaitAccess(ctx, id); err != nil {
+		return err
+	}
+	user, release := c.newHelper()
+	defer release()
+	dir, err := c.Acquire(ctx, id, user, "")
+	if err != nil {
+		return err
+	}
+	ctx, cancel := c.untilWithdrawn(ctx, id)
+	defer cancel(nil)
+	if err = use(ctx, dir); errors.Is(context.Cause(ctx), errWithdrawn) {
+		return errWithdrawn
+	}
+	return err
+}
+
+func (c *Client) untilWithdrawn(ctx context.Context, id string) (context.Context, context.CancelCauseFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func() {
+		if c.await(ctx, func() bool { return c.isWithdrawn(id) }) == nil {
+			cancel(errWithdrawn)
+		}
+	}()
+	return ctx, cancel
 }
 
 // Prepare completes or undoes interrupted changes of a volume's folder before a container uses it,

@@ -72,6 +72,14 @@ func (c *Client) Withdrawn(ctx context.Context, ids []string) <-chan struct{} {
 	return withdrawn
 }
 
+// Absent reports whether the daemon has said that this node cannot use a volume. The channel is
+// closed when the result may have changed.
+func (c *Client) Absent(id string) (bool, <-chan struct{}) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.support != nil && !c.faulty && !c.statuses[id].Report.Offered, c.changed
+}
+
 // isWithdrawn reports whether the users of a volume must stop. The caller holds the mutex.
 func (c *Client) isWithdrawn(id string) bool {
 	status, known := c.statuses[id]

@@ -336,6 +336,9 @@ func (s *Store) deleteNamed(id string, wanted func() bool) error {
 		// From now on, the volume does not exist any more. Record this first, because deleting many
 		// files can take long.
 		s.record(id, nil, "")
+		if s.Deleted != nil {
+			s.Deleted()
+		}
 		err = syncPath(s.volumes, unix.Fsync)
 	}
 	if err = errors.Join(err, os.RemoveAll(dir), s.removeStaging(v)); err != nil {

@@ -91,7 +91,12 @@ func (s *Store) checkPath(path string) error {
 	if at := unmounted[path]; at != "" {
 		return &MissingFolderError{Path: path, MountPoint: at}
 	}
-	// Backups and restores would otherwise reach the keys of the node.
+	return s.CheckHidden(path)
+}
+
+// CheckHidden returns an error if a path is in a hidden folder, or contains one. Backups and restores
+// would otherwise reach the keys of the node.
+func (s *Store) CheckHidden(path string) error {
 	resolved := strings.TrimSuffix(nodefolder.Resolve(path), "/") + "/"
 	for _, hidden := range s.Hidden {
 		if other := nodefolder.Resolve(hidden) + "/"; strings.HasPrefix(resolved, other) || strings.HasPrefix(other, resolved) {

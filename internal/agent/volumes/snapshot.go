@@ -64,7 +64,11 @@ func (s *Store) SnapshotNamed(id string) (dir string, remove func() error, err e
 	if !ok {
 		return "", nil, fmt.Errorf("volume %s does not exist on this node", id)
 	}
-	data = nodefolder.Resolve(data) // in the snapshot, an absolute link would lead to the live files
+	return s.Snapshot(nodefolder.Resolve(data)) // in the snapshot, an absolute link would lead to the live files
+}
+
+// Snapshot is like SnapshotNamed for any path without symbolic links.
+func (s *Store) Snapshot(data string) (dir string, remove func() error, err error) {
 	var system unix.Statfs_t
 	if err := unix.Statfs(data, &system); err != nil {
 		return "", nil, err
@@ -93,7 +97,7 @@ func (s *Store) SnapshotNamed(id string) (dir string, remove func() error, err e
 	if err != nil {
 		return "", nil, err
 	}
-	parent, err := os.MkdirTemp(s.unfinished, id+"-")
+	parent, err := os.MkdirTemp(s.unfinished, "snapshot-")
 	if err != nil {
 		return "", nil, err
 	}

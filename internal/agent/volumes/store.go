@@ -29,6 +29,8 @@ type Store struct {
 	// Hidden are the folders of the node where the data of a volume must not be.
 	Hidden []string
 	Disks  nodefolder.Disks
+	// Deleted, if set, is called after the deletion of a named volume. It must not block.
+	Deleted func()
 
 	tasks      string // has a folder for each task with anonymous volumes
 	volumes    string // has a folder for each named volume

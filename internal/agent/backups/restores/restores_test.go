@@ -324,7 +324,9 @@ func TestRestoresWithRestic(t *testing.T) {
 	dump := save(resticunit.Job{Args: []string{"backup", "--stdin", "--stdin-filename", resticunit.Dump}, Stdin: bytes.NewReader(content)})
 	load := func(from *warrenv1.RepositoryAccess, c command) error {
 		n.Commands = c
-		return n.call(ctx, repository, func(s *restictest.Stream) error { return n.Command(ctx, &warrenv1.RestoreCommandPurpose{Repository: from}, s) })
+		return n.call(ctx, repository, func(s *restictest.Stream) error {
+			return n.Command(ctx, &warrenv1.RestoreCommandPurpose{Repository: from}, s)
+		})
 	}
 	read := func(stdin io.Reader) error {
 		if got, err := io.ReadAll(stdin); err == nil && !bytes.Equal(got, content) {

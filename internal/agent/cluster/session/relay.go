@@ -295,6 +295,8 @@ func (c *client) serve(ctx context.Context, open *warrenv1.OpenStream, stream *r
 		return c.filesOf(purpose.WriteVolume.GetVolume().GetSpec().GetMirrored()).Write(ctx, purpose.WriteVolume, stream)
 	case *warrenv1.OpenStream_ImportVolume:
 		return c.Mirrors.Import(ctx, purpose.ImportVolume, stream)
+	case *warrenv1.OpenStream_BackUp:
+		return c.BackUp(ctx, purpose.BackUp, stream)
 	case *warrenv1.OpenStream_TryTask:
 		return c.Tasks.TryTask(ctx, purpose.TryTask.GetAssignment(), func(text string) {
 			// If the stream has failed, ctx ends.

@@ -224,6 +224,8 @@ type Options struct {
 	Ingress Ingress
 	// Addresses may be nil.
 	Addresses Addresses
+	// BackUp makes the node's parts of a stack's backup. It may be nil if the facts lack this feature.
+	BackUp func(context.Context, *warrenv1.BackUpPurpose, transfer.Stream) error
 	// Mirrors may be nil.
 	Mirrors Mirrors
 	// Requests may be nil.

@@ -1,0 +1,26 @@
+package agent
+
+import (
+	"context"
+	"path/filepath"
+
+	"github.com/cuemby/warren/internal/agent/backups"
+	"github.com/cuemby/warren/internal/agent/backups/resticunit"
+	"github.com/cuemby/warren/internal/agent/tasks/exec"
+)
+
+// backupCopiesDir is beside the volumes, because reflinks need the same file system.
+func (c Config) backupCopiesDir() string { return filepath.Join(c.DataDir, "volumes", "backup-copies") }
+
+// startBackups prepares for backups of stacks, after the supervisor has started.
+func (a *agent) startBackups(ctx context.Context) {
+	copies := backups.NewCopies(a.backupCopiesDir(), a.volumes, a.mirrors)
+	a.volumes.Deleted = copies.Recheck // only a session deletes volumes, and none exists yet
+	a.opened.run(ctx, copies.Run)
+	a.backups = &backups.Server{
+		Volumes: a.volumes, Mirrors: a.mirrors, Copies: copies,
+		Restic: resticunit.New(ctx, filepath.Join(a.RunDir, "restic"), filepath.Join(a.DataDir, "restic-cache")),
+		Freeze: a.runtime.Freeze, AwaitLostUsers: a.tasks.AwaitLostUsers,
+		Run: (&exec.Server{Runtime: a.runtime, Tasks: a.tasks.Tasks}).Run,
+	}
+}
