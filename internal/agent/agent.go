@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/agent/backups"
+	"github.com/cuemby/warren/internal/agent/backups/restores"
 	"github.com/cuemby/warren/internal/agent/cluster/control"
 	"github.com/cuemby/warren/internal/agent/cluster/membership"
 	"github.com/cuemby/warren/internal/agent/cluster/session"
@@ -93,10 +94,11 @@ type agent struct {
 	shared    session.SharedFiles
 
 	// Started by start.
-	tasks   *supervisor.Supervisor
-	inside  inside
-	backups *backups.Server
-	copies  *diskspace.Copies
+	tasks    *supervisor.Supervisor
+	inside   inside
+	backups  *backups.Server
+	restores *restores.Server
+	copies   *diskspace.Copies
 	// electionsEnded is closed when the floating addresses are handed over, or left for the next agent.
 	electionsEnded chan struct{}
 
@@ -472,7 +474,8 @@ func (a *agent) session(ctx context.Context, mine *pki.Credentials, onChange fun
 		Images:       nodeImages{a.runtime.Images, a.copies},
 		VolumeFiles:  transfer.Transfer{Store: a.volumes, Tasks: a.tasks},
 		Exec:         &exec.Server{Runtime: a.runtime, Tasks: a.tasks.Tasks, Claim: a.tasks.Claim, Dial: a.prober.Dial},
-		BackUp:       a.backups.BackUp,
+		BackUp:       a.backUp,
+		Restores:     a.restores,
 		Pushes:       &uploads.Server{Images: a.runtime.Images},
 		Upgrades:     upgrade.New(ctx, filepath.Join(a.RunDir, "upgrade"), upgrade.ManagerSocket),
 		Logins:       &a.logins,

@@ -155,7 +155,9 @@ func (n *node) call(ctx context.Context, handler http.Handler, serve func(*resti
 
 // stage stages a folder with one file, which has the name of the restore.
 func (n *node) stage(id string) error {
-	_, err := n.Volumes.CreateNamed(volume(id), func(dir string) error { return cmp.Or(os.Chmod(dir, 0o710), os.WriteFile(dir+"/"+id, nil, 0o600)) })
+	_, err := n.Volumes.CreateNamed(volume(id), func(dir string) error {
+		return cmp.Or(os.Chmod(dir, 0o710), os.WriteFile(dir+"/"+id, nil, 0o600))
+	})
 	n.must(err)
 	defer n.Volumes.DeleteNamed(id)
 	return n.call(n.Context(), nil, func(s *restictest.Stream) error {

@@ -297,6 +297,12 @@ func (c *client) serve(ctx context.Context, open *warrenv1.OpenStream, stream *r
 		return c.Mirrors.Import(ctx, purpose.ImportVolume, stream)
 	case *warrenv1.OpenStream_BackUp:
 		return c.BackUp(ctx, purpose.BackUp, stream)
+	case *warrenv1.OpenStream_StageRestore:
+		return c.Restores.Stage(ctx, purpose.StageRestore, stream)
+	case *warrenv1.OpenStream_RestoreCommand:
+		return c.Restores.Command(ctx, purpose.RestoreCommand, stream)
+	case *warrenv1.OpenStream_FinishRestore:
+		return c.Restores.Finish(ctx, purpose.FinishRestore, stream)
 	case *warrenv1.OpenStream_TryTask:
 		return c.Tasks.TryTask(ctx, purpose.TryTask.GetAssignment(), func(text string) {
 			// If the stream has failed, ctx ends.

@@ -184,6 +184,13 @@ type Pushes interface {
 	Store(ctx context.Context, p *warrenv1.StoreManifestPurpose, s uploads.Stream) error
 }
 
+// Restores does the node's part in the restore of a stack. restores.Server implements it.
+type Restores interface {
+	Stage(ctx context.Context, p *warrenv1.StageRestorePurpose, s transfer.Stream) error
+	Command(ctx context.Context, p *warrenv1.RestoreCommandPurpose, s transfer.Stream) error
+	Finish(ctx context.Context, p *warrenv1.FinishRestorePurpose, s transfer.Stream) error
+}
+
 // Options configures Run.
 type Options struct {
 	Managers Managers
@@ -226,6 +233,8 @@ type Options struct {
 	Addresses Addresses
 	// BackUp makes the node's parts of a stack's backup. It may be nil if the facts lack this feature.
 	BackUp func(context.Context, *warrenv1.BackUpPurpose, transfer.Stream) error
+	// Restores may be nil if BackUp is.
+	Restores Restores
 	// Mirrors may be nil.
 	Mirrors Mirrors
 	// Requests may be nil.
