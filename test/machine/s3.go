@@ -26,7 +26,7 @@ const (
 )
 
 // Bucket returns the folder of the host in which the lab's S3 server keeps its objects, as files.
-func (l *Lab) Bucket() string { return filepath.Join(l.dir, "s3", "backups") }
+func (l *Lab) Bucket() string { return filepath.Join(l.dir, "s3-buckets", "backups") }
 
 // StartS3 starts a real S3 server in the lab's network, which runs until the lab is closed. checkout
 // is the top folder of Warren's source. The server is compiled if Go's build cache does not have it.
