@@ -193,8 +193,8 @@ func (p *pass) remove(to *file) error {
 
 // removeSurplus deletes what only the copy of a folder contains.
 func (p *pass) removeSurplus(source, target int, at string) error {
-	return eachName(target, func(name string) error {
-		if f, err := p.find(source, at, name); f != nil || err != nil {
+	return p.eachName(target, source, at, func(name string, f *file, err error) error {
+		if f != nil || err != nil {
 			return err
 		}
 		p.changes++

@@ -8,8 +8,10 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"runtime"
 	"slices"
 	"strconv"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -68,17 +70,32 @@ func reopen(pinned, flags int) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "file"), err
 }
 
-// eachName calls `visit` for each name in a pinned folder.
-func eachName(dir int, visit func(name string) error) error {
-	list, err := reopen(dir, unix.O_RDONLY)
+// eachName calls `visit` for each name in the pinned folder `listed`, with the result of find for the
+// same name in `dir`.
+func (j Job) eachName(listed, dir int, at string, visit func(name string, f *file, err error) error) error {
+	list, err := reopen(listed, unix.O_RDONLY)
 	if err != nil {
 		return err
 	}
 	defer list.Close()
 	for {
 		names, err := list.Readdirnames(1024)
-		for _, name := range names {
-			if err := visit(name); err != nil {
+		// These calls take most of a pause, in which the tasks need no processors.
+		files, errs := make([]*file, len(names)), make([]error, len(names))
+		threads := min(1+len(names)/32, runtime.GOMAXPROCS(0), 8)
+		share := func(thread int) {
+			for i := thread; i < len(names); i += threads {
+				files[i], errs[i] = j.find(dir, at, names[i])
+			}
+		}
+		var others sync.WaitGroup
+		for thread := 1; thread < threads; thread++ {
+			others.Go(func() { share(thread) })
+		}
+		share(0)
+		others.Wait()
+		for i, name := range names {
+			if err := visit(name, files[i], errs[i]); err != nil {
 				return err
 			}
 		}
@@ -115,8 +132,7 @@ type fileError struct{ *fs.PathError }
 
 // children calls `visit` for each file of the pinned folder at the path `at`.
 func (j Job) children(ctx context.Context, dir int, at string, visit func(*file) error) error {
-	return eachName(dir, func(name string) error {
-		f, err := j.find(dir, at, name)
+	return j.eachName(dir, dir, at, func(_ string, f *file, err error) error {
 		if err == nil && f != nil {
 			err = visit(f)
 		}
