@@ -137,7 +137,8 @@ func (n *node) begin(method warrenv1.BackupMethod, path, parent string) *leader 
 	go func() {
 		defer close(l.ended)
 		l.err = n.BackUp(ctx, &warrenv1.BackUpPurpose{
-			Parts: []*warrenv1.NodeBackupPart{part}, BackupId: "b", MaxPause: durationpb.New(n.maxPause), KeepCopies: durationpb.New(time.Hour),
+			Parts: []*warrenv1.NodeBackupPart{part}, BackupId: "b", BeforeRestore: method == methodStopped,
+			MaxPause: durationpb.New(n.maxPause), KeepCopies: durationpb.New(time.Hour),
 		}, l)
 	}()
 	n.t.Cleanup(func() { <-l.ended })
@@ -254,6 +255,9 @@ func TestNodePathsThatAreLeftOut(t *testing.T) {
 		}
 	}
 	n.begin(methodAny, n.dir+"/missing", "").expectFailure("no such file", false, stepPlan)
+	if r := n.begin(methodStopped, n.dir+"/missing", "").steps(allSteps...); r.GetMethod() != methodNone {
+		t.Errorf("a missing folder before its restore: %v", r)
+	}
 }
 
 func TestCopiesAreDeletedWhenNoBackupNeedsThem(t *testing.T) {

@@ -92,6 +92,8 @@ func (p *part) findNodePath(path string) error {
 	case slices.Contains(remoteTypes, kind) && p.GetMethod() == methodAny:
 		p.warn("other machines may write to its file system (" + around.FSType + "): back it up on its server, " +
 			"or mark it with `x-warren: {backup: files}`")
+	case errors.Is(err, os.ErrNotExist) && p.purpose.GetBeforeRestore():
+		p.warn("it does not exist") // the restore is the remedy, and replaces nothing
 	case err != nil:
 		return fmt.Errorf("%w: restore the data, or mark the mount with `x-warren: {backup: none}`", err)
 	case !info.IsDir() && !info.Mode().IsRegular():
