@@ -158,6 +158,24 @@ func TestBackupAndRestore(t *testing.T) {
 
 // If the restore continued, its helper process would keep the volume mounted. Then the other copy
 // could not take over.
+func TestWithdrawalFailsUse(t *testing.T) {
+	t.Parallel()
+	n := newNode(t)
+	err := n.Use(t.Context(), "v1", func(ctx context.Context, _ string) error {
+		n.until("it has a lease", func() bool { return len(n.status.Users) == 1 })
+		if absent, _ := n.Absent("v1"); absent {
+			t.Error("an offered volume is absent")
+		}
+		n.set(func() { n.status.Report.Offered = false })
+		<-ctx.Done()
+		return nil
+	})
+	if absent, _ := n.Absent("v1"); !absent || !errors.Is(err, errWithdrawn) {
+		t.Errorf("got %v; absent: %t", err, absent)
+	}
+	n.until("the lease has ended", func() bool { return len(n.status.Users) == 0 })
+}
+
 func TestWithdrawalEndsRestore(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)

@@ -15,12 +15,11 @@ import (
 	"github.com/cuemby/warren/internal/texts"
 )
 
-const (
-	// problemBytes is how much of the end of a command's error output an error contains.
-	problemBytes = 600
-	// lateOutput is how long the output of an ended command may stay open without data.
-	lateOutput = 30 * time.Second
-)
+// problemBytes is how much of the end of a command's error output an error contains.
+const problemBytes = 600
+
+// lateOutput is how long the output of an ended command may stay open without data. Tests change it.
+var lateOutput = 30 * time.Second
 
 // Run runs a command in a task. It returns nil only if the exit code is 0, and stdout has received
 // every byte. stdin may be nil. If reading it fails, the command is killed before its input ends.

@@ -22,6 +22,7 @@ import (
 	"github.com/cuemby/warren/internal/agent/tasks/prober"
 	"github.com/cuemby/warren/internal/agent/tasks/supervisor"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/test/containerdlab"
 )
 
 // rootVariable is set for the process that plays the program of a task. It contains the folder that
@@ -39,7 +40,9 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == HelperCommand {
 		os.Exit(Help(os.Stdin, os.Stdout))
 	}
-	os.Exit(m.Run())
+	code := m.Run()
+	containerdlab.Stop()
+	os.Exit(code)
 }
 
 // startProgram starts a process with a root folder, a network and mounts of its own, like the
