@@ -21,6 +21,9 @@ const (
 	copyBytes   = 256 << 10
 )
 
+// bucketUploads is the same limit for all buckets together, because many stacks can be saved at once.
+var bucketUploads = semaphore.NewWeighted(2 * uploadBytes)
+
 // storage is a folder, a bucket, or a folder of another manager. Tree describes the methods.
 type storage interface {
 	entries(ctx context.Context, dir string, deep bool) ([]File, error)
@@ -126,11 +129,20 @@ func (t *Tree) ReadFile(ctx context.Context, name string, limit int64) ([]byte, 
 
 // Put stores a file durably, unless reading `from` fails. The size is -1 if it is unknown.
 func (t *Tree) Put(ctx context.Context, name string, from io.Reader, size int64) error {
-	weight := min(max(size, 0), uploadBytes)
+	weight := min(size, uploadBytes)
+	if size < 0 {
+		weight = minPart
+	}
 	if err := t.uploads.Acquire(ctx, weight); err != nil {
 		return err
 	}
 	defer t.uploads.Release(weight)
+	if _, is := t.storage.(*bucket); is && weight > copyBytes { // small files do not wait for other buckets
+		if err := bucketUploads.Acquire(ctx, weight); err != nil {
+			return err
+		}
+		defer bucketUploads.Release(weight)
+	}
 	return watched(ctx, func(ctx context.Context) error {
 		return t.storage.put(ctx, name, unwatched{from.Read, watchOf(ctx)}, size, true)
 	})
