@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -32,6 +33,15 @@ func Start(t *testing.T) (string, *minio.Core) {
 	build.Env = append(os.Environ(), "CGO_ENABLED=0") // uses the packages that are compiled already
 	var problem bytes.Buffer
 	build.Stderr = &problem
+	// The tests of another package could not start the binary while it is being written again.
+	lock, err := os.Open(build.Dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		t.Fatal(err)
+	}
 	program, err := build.Output()
 	if err != nil {
 		t.Fatalf("build the S3 server: %v\n%s", err, problem.Bytes())
