@@ -119,6 +119,10 @@ var errBusy = refusal.Errorf(refusal.Away, "another connection sends data of thi
 
 // UploadBlob implements warrenv1connect.ImageServiceHandler.
 func (h *Handler) UploadBlob(ctx context.Context, stream warrenv1connect.ImageServiceUploadBlobServerStream) (*warrenv1.UploadBlobResponse, error) {
+	return h.uploadBlob(ctx, stream)
+}
+
+func (h *Handler) uploadBlob(ctx context.Context, stream userStream) (*warrenv1.UploadBlobResponse, error) {
 	first, err := stream.Receive()
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err

@@ -10,7 +10,6 @@ import (
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
-	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
 // upload is one call of UploadBlob.
@@ -25,7 +24,9 @@ type upload struct {
 }
 
 // userStream is the user's side of an upload.
-type userStream = warrenv1connect.ImageServiceUploadBlobServerStream
+type userStream interface {
+	Receive() (*warrenv1.UploadBlobRequest, error)
+}
 
 // write passes the user's data to the node, and returns the node's last answer.
 func (u *upload) write(ctx context.Context, first *warrenv1.UploadBlobRequest, user userStream) (*warrenv1.BlobData, error) {
