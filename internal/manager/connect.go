@@ -14,6 +14,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/api/dockerapi"
 	"github.com/cuemby/warren/internal/manager/backup/scheduled"
 	"github.com/cuemby/warren/internal/manager/backup/sets"
+	"github.com/cuemby/warren/internal/manager/backup/stacks"
 	"github.com/cuemby/warren/internal/manager/cluster/enrollment"
 	"github.com/cuemby/warren/internal/manager/cluster/leadership"
 	"github.com/cuemby/warren/internal/manager/cluster/membership"
@@ -118,6 +119,10 @@ func (m *Manager) newHandler() (handler http.Handler, err error) {
 		Store: m.store, Secret: m.authority.OpenSecret, Manager: m.identity.ID, Logger: m.logger,
 		Leading: m.membership.Ready, Permit: requests.CheckBackupSource, Connect: m.enrollment.ConnectForBackups,
 	})
+	images := &imageops.Handler{Store: m.store, Exchange: m.exchange, Held: m.dispatcher.HeldImages}
+	m.stackBackups = stacks.New(stacks.Options{
+		Store: m.store, Sets: m.backupSets, Open: stacks.Through(m.exchange), Secret: m.authority.OpenSecret, ReadFiles: images.ReadFiles,
+	})
 	options := api.Options{
 		Store:      m.store,
 		Proposer:   m.proposer("api"),
@@ -130,23 +135,24 @@ func (m *Manager) newHandler() (handler http.Handler, err error) {
 		Logs: logstream.New(m.store, m.exchange, logstream.Refs{
 			Service: requests.FindService, Task: requests.FindTask, Removed: requests.FindRemoved, Kept: m.dispatcher.KeptOutput,
 		}),
-		KeptOutput:  m.dispatcher.KeptOutput,
-		NewerImages: m.newerImages,
-		HeldImages:  m.dispatcher.HeldImages,
-		ImageCopies: m.dispatcher.ImageCopies,
-		ImageCauses: m.dispatcher.ImageCauses,
-		Backups:     scheduled.Reader{Worker: m.newBackups(), Remote: m.enrollment.ReadBackupFile},
-		BackupSets:  m.backupSets,
-		Exchange:    m.exchange,
-		Mirrors:     m.dispatcher.MirrorReports(),
-		Credentials: m.credentials,
-		Lock:        m.lock,
-		Forwarder:   m.forwarder,
-		Observer:    m.metrics,
-		Closing:     m.closing,
-		AuditFile:   auditFile,
-		Docker:      m.options.DockerSocket != "",
-		Logger:      m.logger,
+		KeptOutput:   m.dispatcher.KeptOutput,
+		NewerImages:  m.newerImages,
+		HeldImages:   m.dispatcher.HeldImages,
+		ImageCopies:  m.dispatcher.ImageCopies,
+		ImageCauses:  m.dispatcher.ImageCauses,
+		Backups:      scheduled.Reader{Worker: m.newBackups(), Remote: m.enrollment.ReadBackupFile},
+		BackupSets:   m.backupSets,
+		StackBackups: m.stackBackups,
+		Exchange:     m.exchange,
+		Mirrors:      m.dispatcher.MirrorReports(),
+		Credentials:  m.credentials,
+		Lock:         m.lock,
+		Forwarder:    m.forwarder,
+		Observer:     m.metrics,
+		Closing:      m.closing,
+		AuditFile:    auditFile,
+		Docker:       m.options.DockerSocket != "",
+		Logger:       m.logger,
 	}
 	if m.traces != nil {
 		options.Tracer = m.traces

@@ -60,6 +60,7 @@ func (m *Manager) newBackups() *scheduled.Worker {
 	proposer := m.proposer("backups")
 	return scheduled.New(scheduled.Options{
 		Store: m.store, Proposer: proposer, Secret: m.authority.OpenSecret, Manager: m.identity.ID, Logger: m.logger,
+		Stack:  m.stackBackups.BackUp,
 		Volume: volumeops.NewBackUp(m.store, proposer, m.exchange),
 		Cluster: func(w io.Writer, s state.Snapshot) error {
 			key, ok := m.authority.ClusterKey()

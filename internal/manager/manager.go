@@ -14,6 +14,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/api"
 	"github.com/cuemby/warren/internal/manager/api/audit"
 	"github.com/cuemby/warren/internal/manager/backup/sets"
+	"github.com/cuemby/warren/internal/manager/backup/stacks"
 	"github.com/cuemby/warren/internal/manager/cluster/enrollment"
 	"github.com/cuemby/warren/internal/manager/cluster/leadership"
 	"github.com/cuemby/warren/internal/manager/cluster/membership"
@@ -63,16 +64,17 @@ type Manager struct {
 	authority   *authority.Authority
 
 	// The manager as a member of its cluster.
-	store       *state.Store
-	node        *raftnode.Holder
-	leadership  *leadership.Leadership
-	membership  *membership.Membership
-	enrollment  *enrollment.Enrollment
-	dispatcher  *dispatch.Dispatcher
-	exchange    *relay.Exchange // connects this manager to agents, for calls and backups
-	backupSets  *sets.Store
-	newerImages *newerimages.Checker
-	comparisons *requestcheck.Worker
+	store        *state.Store
+	node         *raftnode.Holder
+	leadership   *leadership.Leadership
+	membership   *membership.Membership
+	enrollment   *enrollment.Enrollment
+	dispatcher   *dispatch.Dispatcher
+	exchange     *relay.Exchange // connects this manager to agents, for calls and backups
+	backupSets   *sets.Store
+	stackBackups *stacks.Runner
+	newerImages  *newerimages.Checker
+	comparisons  *requestcheck.Worker
 
 	// The path of requests to their handlers.
 	listener  *listener.Server

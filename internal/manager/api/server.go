@@ -25,6 +25,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/api/dockerapi"
 	"github.com/cuemby/warren/internal/manager/api/registryapi"
 	"github.com/cuemby/warren/internal/manager/backup/sets"
+	"github.com/cuemby/warren/internal/manager/backup/stacks"
 	"github.com/cuemby/warren/internal/manager/dispatch/imagecopies"
 	"github.com/cuemby/warren/internal/manager/dispatch/relay"
 	"github.com/cuemby/warren/internal/manager/queries/events"
@@ -87,6 +88,8 @@ type Options struct {
 	Backups volumeops.Backups
 	// BackupSets reads and writes the backups of stacks.
 	BackupSets *sets.Store
+	// StackBackups makes the backups of stacks.
+	StackBackups *stacks.Runner
 	// Mirrors, which may be nil, contains the nodes' reports about mirrored volumes.
 	Mirrors *mirroring.Reports
 	// Closing is a context that ends when the manager begins to stop. Streams then end, and unary
@@ -303,7 +306,7 @@ func register(o Options, server *connect.Server, explain *explainService) {
 		Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Blobs: images,
 	})
 	warrenv1connect.RegisterBackupServiceHandler(server, &backupops.Handler{
-		Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Sets: o.BackupSets,
+		Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Sets: o.BackupSets, Runner: o.StackBackups,
 	})
 	warrenv1connect.RegisterRouteServiceHandler(server, routesHandler(o))
 	warrenv1connect.RegisterTaskServiceHandler(server, &taskops.Handler{Store: o.Store})

@@ -20,6 +20,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/api"
 	"github.com/cuemby/warren/internal/manager/backup/sets"
+	"github.com/cuemby/warren/internal/manager/backup/stacks"
 	"github.com/cuemby/warren/internal/manager/dispatch/relay"
 	"github.com/cuemby/warren/internal/manager/queries/events"
 	"github.com/cuemby/warren/internal/manager/requests"
@@ -70,15 +71,16 @@ func Serve(t *testing.T, objects ...state.Object) *Server {
 	s.Close = cancel
 	handler, err := api.New(api.Options{
 		Store: store, Proposer: s.Proposer, Membership: s.Member, Events: s.Events,
-		Authority:  s.CA,
-		Sessions:   warrenv1connect.UnimplementedSessionServiceHandler{},
-		Logs:       warrenv1connect.UnimplementedLogServiceHandler{},
-		Exchange:   relay.New(noAgents{}),
-		KeptOutput: func() iter.Seq2[string, *warrenv1.KeptService] { return maps.All(s.Kept) },
-		BackupSets: backupSets(store, s.CA),
-		Closing:    closing,
-		Docker:     true,
-		Logger:     slog.New(slog.NewTextHandler(t.Output(), nil)),
+		Authority:    s.CA,
+		Sessions:     warrenv1connect.UnimplementedSessionServiceHandler{},
+		Logs:         warrenv1connect.UnimplementedLogServiceHandler{},
+		Exchange:     relay.New(noAgents{}),
+		KeptOutput:   func() iter.Seq2[string, *warrenv1.KeptService] { return maps.All(s.Kept) },
+		BackupSets:   backupSets(store, s.CA),
+		StackBackups: stackBackups(store, s.CA, relay.New(noAgents{})),
+		Closing:      closing,
+		Docker:       true,
+		Logger:       slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -113,6 +115,10 @@ func backupSets(store *state.Store, ca *authority.Authority) *sets.Store {
 		Store: store, Secret: ca.OpenSecret, Manager: func() string { return "" }, Logger: slog.New(slog.DiscardHandler),
 		Permit: requests.CheckBackupSource,
 	})
+}
+
+func stackBackups(store *state.Store, ca *authority.Authority, x *relay.Exchange) *stacks.Runner {
+	return stacks.New(stacks.Options{Store: store, Sets: backupSets(store, ca), Open: stacks.Through(x), Secret: ca.OpenSecret})
 }
 
 // Call makes a unary call and returns the response.

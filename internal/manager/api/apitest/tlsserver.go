@@ -74,8 +74,8 @@ func ServeTLS(t *testing.T, objects ...state.Object) *TLSServer {
 	handler, err := api.New(api.Options{
 		Store: r.Store, Proposer: r.proposer, Membership: &member{}, Events: events.NewLog(), Authority: r.Authority,
 		Sessions: agents{dispatcher, r.Exchange}, Logs: warrenv1connect.UnimplementedLogServiceHandler{}, Exchange: r.Exchange,
-		BackupSets: backupSets(r.Store, r.Authority),
-		Closing:    closing, Logger: logger, AuditFile: r.Audit, Credentials: credentials, HeldImages: func() iter.Seq2[string, *warrenv1.HeldImage] { return maps.All(r.Held) },
+		BackupSets: backupSets(r.Store, r.Authority), StackBackups: stackBackups(r.Store, r.Authority, r.Exchange),
+		Closing: closing, Logger: logger, AuditFile: r.Audit, Credentials: credentials, HeldImages: func() iter.Seq2[string, *warrenv1.HeldImage] { return maps.All(r.Held) },
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -19,7 +19,8 @@ import (
 func full() *warrenv1.ServiceSpec {
 	return &warrenv1.ServiceSpec{
 		Name: "web", Labels: map[string]string{"com.docker.stack.namespace": "shop", "a": "1"},
-		Mode: &warrenv1.ServiceSpec_Replicated{Replicated: &warrenv1.ReplicatedMode{Replicas: 3}},
+		Mode:   &warrenv1.ServiceSpec_Replicated{Replicated: &warrenv1.ReplicatedMode{Replicas: 3}},
+		Backup: &warrenv1.ServiceBackup{FileMounts: []string{"/data"}},
 		Task: &warrenv1.TaskSpec{
 			Container: &warrenv1.ContainerSpec{
 				Image: "nginx:1@sha256:0", Env: []string{"A=1", "B=2"}, DrainPeriod: durationpb.New(time.Second), ShmSizeBytes: 1 << 20, Init: true,

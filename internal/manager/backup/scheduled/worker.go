@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/archives/backupfile"
+	"github.com/cuemby/warren/internal/manager/backup/stacks"
 	"github.com/cuemby/warren/internal/manager/loops/schedules"
 	"github.com/cuemby/warren/internal/manager/rules/stopping"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -54,6 +55,8 @@ type Options struct {
 	// The function Volume reads the files of a volume. It calls `send` with the same messages that
 	// the callers of BackUpVolume receive.
 	Volume func(ctx context.Context, req *warrenv1.BackUpVolumeRequest, send func(*warrenv1.BackUpVolumeResponse) error) error
+	// The function Stack makes one attempt to back up the stack of a schedule.
+	Stack func(context.Context, *warrenv1.ScheduleSpec) (stacks.Result, error)
 	// Manager returns the id of this manager.
 	Manager func() string
 	Logger  *slog.Logger
@@ -132,7 +135,11 @@ func (w *Worker) Run(ctx context.Context) error {
 					started[key] = stop
 					active.Go(func() {
 						defer stop()
-						w.carryOut(ctx, key, schedule, run)
+						if schedule.GetSpec().GetStackBackup() != nil {
+							w.backUpStack(ctx, key, schedule, run)
+						} else {
+							w.carryOut(ctx, key, schedule, run)
+						}
 					})
 				}
 			}

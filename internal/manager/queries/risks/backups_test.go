@@ -33,7 +33,7 @@ func TestCheckKnowsBackupsOfStacks(t *testing.T) {
 	expect(t, saved("n1"), "its latest backup, too…stack backup shop --name offsite-shop")
 	expect(t, saved(""), "a backup from…`warrenctl stack restore shop`")
 	notices := risks.Check(saved(""), statetest.Epoch.Add(20*time.Minute)).GetNotices()
-	if !slices.ContainsFunc(notices, func(n string) bool { return strings.HasPrefix(n, "stack shop: last good backup 20m ago") }) {
+	if !slices.ContainsFunc(notices, func(n string) bool { return strings.HasPrefix(n, "stack shop: last good backup 20 minutes ago") }) {
 		t.Errorf("got %q", notices)
 	}
 }

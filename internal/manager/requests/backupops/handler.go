@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/cuemby/warren/internal/manager/backup/sets"
+	"github.com/cuemby/warren/internal/manager/backup/stacks"
 	"github.com/cuemby/warren/internal/manager/dispatch/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/rules/admission"
@@ -22,6 +23,7 @@ type Handler struct {
 	Authority *authority.Authority
 	Exchange  *relay.Exchange
 	Sets      *sets.Store
+	Runner    *stacks.Runner
 }
 
 // TestBackupTarget implements warrenv1connect.BackupServiceHandler.

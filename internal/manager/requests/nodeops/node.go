@@ -315,8 +315,9 @@ func lostData(j condition.Judge, node *warrenv1.Node, volumes []string) (lines [
 		case b.GetManager() != "" && strings.EqualFold(b.GetManager(), node.GetFacts().GetHostname()):
 			line += "; its last backup is only on the disk of this machine: copy " + b.GetFile() + " to another machine"
 		default:
+			// The id is needed, because a stack's next backups will contain an empty volume.
 			line += fmt.Sprintf("; its last backup is from %s: `%s` restores it",
-				j.Time(b.GetAt()), b.RestoreCommand(c.GetVolumeName(), " --stop"))
+				j.Time(b.GetAt()), b.RestoreCommand(c.GetVolumeName(), " --stop")+texts.WithPrefix(" --backup ", b.ID))
 		}
 		lines = append(lines, line)
 	}

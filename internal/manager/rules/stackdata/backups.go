@@ -22,7 +22,7 @@ func Schedules(s state.Snapshot, stack string) (all []*warrenv1.Schedule) {
 // Backup is the last complete backup of a stack's schedule. VolumeBackup is nil if there is none.
 type Backup struct {
 	*warrenv1.VolumeBackup
-	Stack string
+	Stack, ID string
 }
 
 // LastBackup returns the newest complete backup of a stack.
@@ -77,7 +77,7 @@ func lastBackups(s state.Snapshot, wanted func(stack string, saved []string) boo
 				continue
 			}
 			if wanted(spec.GetStack(), run.GetSaved()) && path.Dir(run.GetFile()) == path.Clean(spec.GetBackup().GetTo()) {
-				all = append(all, Backup{Stack: spec.GetStack(), VolumeBackup: &warrenv1.VolumeBackup{
+				all = append(all, Backup{Stack: spec.GetStack(), ID: run.GetBackupId(), VolumeBackup: &warrenv1.VolumeBackup{
 					Schedule: schedule.GetMeta().GetId(), Run: run.GetNumber(), At: run.GetStartedAt(),
 					File: run.GetFile(), SizeBytes: run.GetSizeBytes(), Manager: run.GetManager(),
 				}})

@@ -2,7 +2,9 @@ package stackdata
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -31,7 +33,7 @@ type Part struct {
 	// Command runs in Task. Task is nil while no task can run it.
 	Command []string
 	Task    *warrenv1.Task
-	// Key is unique in the stack, and stays the same if the data moves. Its first element is readable.
+	// Key is unique in the stack, and stays the same if the data moves. It names the repository.
 	Key []string
 }
 
@@ -107,7 +109,23 @@ func (f *finder) find() ([]Part, []string) {
 		f.addVolume(volume)
 	}
 	f.addPaths()
+	for _, p := range f.parts {
+		p.Repository = repositoryName(p.Key)
+	}
 	return f.parts, f.warnings
+}
+
+var unsafeInName = regexp.MustCompile(`[^a-z0-9_-]+`)
+
+// repositoryName returns a name for a key that is unique even on a file server that ignores case. Usual
+// names of volumes stay as they are. All other names get a dot and a digest.
+func repositoryName(key []string) string {
+	name := strings.Trim(unsafeInName.ReplaceAllString(strings.ToLower(strings.Join(key, "-")), "-"), "-_")
+	if name = name[:min(len(name), 80)]; len(key) == 1 && name == key[0] {
+		return name
+	}
+	digest := sha256.Sum256([]byte(strings.Join(key, "\x00")))
+	return fmt.Sprintf("%s.%x", cmp.Or(name, "data"), digest[:6])
 }
 
 func (f *finder) addUses(spec *warrenv1.ServiceSpec, service *warrenv1.Service) {

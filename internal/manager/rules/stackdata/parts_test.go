@@ -2,6 +2,7 @@ package stackdata
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -109,5 +110,17 @@ func TestDataOfStack(t *testing.T) {
 				t.Errorf("got %q with warnings %q, want %q with %q", got, warned, c.want, c.warning)
 			}
 		})
+	}
+}
+
+func TestRepositoryNamesAreSafeAndUnique(t *testing.T) {
+	safe, seen := regexp.MustCompile(`^[a-z0-9][a-z0-9_.-]{0,99}$`), map[string]bool{}
+	long := strings.Repeat("a", 200)
+	for _, key := range [][]string{{"a-b"}, {"A-b"}, {"a.b"}, {"/a/b"}, {"a", "b"}, {"/ü"}, {"/_/.."}, {long}, {long + "b"}} {
+		name := repositoryName(key)
+		if !safe.MatchString(name) || seen[name] || (name == "a-b") != (key[0] == "a-b") {
+			t.Errorf("%q has the repository %s", key, name)
+		}
+		seen[name] = true
 	}
 }

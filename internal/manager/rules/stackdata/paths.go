@@ -42,6 +42,11 @@ func (f *finder) addPaths() {
 			}
 			p := f.newPart(node, source, method)
 			p.NodePath, p.Data = source, &warrenv1.NodeData{NodePath: source}
+			for _, inner := range f.parts {
+				if at := inner.Data.GetVolume().GetSpec().GetFolder().GetNodePath(); p.contains(inner.NodeID, at) {
+					f.warn("%s is saved, but `stack restore` cannot replace it, because it contains %s", source, inner)
+				}
+			}
 			if len(nodes) > 1 {
 				p.Key = append(p.Key, node)
 			}

@@ -107,6 +107,7 @@ func TestMetricsReference(t *testing.T) {
 		r.put(t, statetest.Cluster(), statetest.Node("n1"), web, statetest.Task("t1", "web", 1, "n1"), schedule(complete))
 		r.put(t, statetest.Task("t1", "web", 1, "n1", statetest.In(warrenv1.TaskState_TASK_STATE_FAILED)))
 		r.put(t, floatingAddress()...)
+		r.put(t, &warrenv1.Stack{Meta: &warrenv1.Meta{Id: "shop"}}, statetest.StackBackups("/backups"))
 		r.put(t, statetest.Mirrored("pgdata", "n2", "n3")...)
 		r.Called("/warren.v1.ServiceService/CreateService", "ok", time.Millisecond)
 		r.Streaming("/warren.v1.ServiceService/WatchService")
@@ -131,6 +132,18 @@ func schedule(results ...warrenv1.ScheduleRunState) *warrenv1.Schedule {
 		s.Runs = append(s.Runs, &warrenv1.ScheduleRun{Number: uint64(i + 1), State: result, EndedAt: timestamppb.New(statetest.Epoch.Add(time.Duration(i) * time.Hour))})
 	}
 	return s
+}
+
+func TestMetricOfLastBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const metric = `warren_stack_last_backup_timestamp_seconds{stack="shop"}`
+		r := newRig(t)
+		r.put(t, &warrenv1.Stack{Meta: &warrenv1.Meta{Id: "shop"}}, statetest.StackBackups("/backups"))
+		r.expect(t, map[string]float64{metric: 0})
+		good := &warrenv1.ScheduleRun{State: complete, File: "/backups/shop-1", StartedAt: timestamppb.New(statetest.Epoch)}
+		r.put(t, statetest.StackBackups("/backups", good, &warrenv1.ScheduleRun{State: failed}))
+		r.expect(t, map[string]float64{metric: float64(statetest.Epoch.Unix())})
+	})
 }
 
 func TestMetricsOfSchedules(t *testing.T) {
