@@ -90,6 +90,7 @@ func (c *checker) backup(spec *warrenv1.ServiceSpec) {
 				c.add(rule, field, "the service mounts nothing at %s: name the path of a mount in the container", target)
 			case named[target]:
 				c.add(rule, field, "%s is named twice: choose one way to back it up", target)
+			case IsFolderOfNode(mounts[at]) && !mounts[at].GetReadOnly(): // a deploy can still turn ./data into a volume
 			case whole && (!IsOnNode(mounts[at]) || mounts[at].GetReadOnly() || mounts[at].GetVolume().GetSubpath() != ""):
 				c.add(rule, field, "a restore cannot replace %s by an empty volume: mount a named, writable volume "+
 					"without a subpath and without driver options", target)

@@ -14,7 +14,7 @@ func TestCheckServiceBackup(t *testing.T) {
 	for text, want := range map[string]string{
 		commands + `command_mounts: "/db/" file_mounts: "/bind"}`: "",
 		commands + `}`: "backup.command_mounts",
-		commands + `command_mounts: ["/bind", "/sub"]}`:     "backup.command_mounts[0] backup.command_mounts[1]",
+		commands + `command_mounts: ["/bind", "/sub"]}`:     "backup.command_mounts[1]",
 		commands + `command_mounts: "/db"} global_job {}`:   "backup.command",
 		`backup {command: "dump" command_mounts: "/db"}`:    "backup.restore_command",
 		`backup {restore_command: "load"}`:                  "backup.command",

@@ -84,10 +84,11 @@ func TestDataOfStack(t *testing.T) {
 			[]objects{volume("shop", "a1"), volume("shop", "a2"), volume("shop", "a3"), service("db", "n1 n1", "a{{.Task.Slot}}:/a:command")},
 			"[a1 command] n1 command db1 volume a1, [a2 command] n1 command db2 volume a2, [a3] n1", "",
 		},
-		"paths":           {[]objects{service("db", "n1 n2", "/srv/:/a", "/opt:/b:ro", "/run/x:/c")}, "[/srv n1] n1, [/srv n2] n2", ""},
-		"nested paths":    {[]objects{service("db", "n1", "/a/b:/b", "/a:/a:files", "/a-b:/c")}, "[/a] n1, [/a-b] n1", ""},
-		"in skipped path": {[]objects{service("db", "n1", "/a/b:/b", "/a:/a:none")}, "[/a] n1 none, [/a/b] n1", ""},
-		"keys of Warren":  {[]objects{service("db", "n1", "/var/lib:/a")}, "", "/var/lib is left out"},
+		"paths":            {[]objects{service("db", "n1 n2", "/srv/:/a", "/opt:/b:ro", "/run/x:/c")}, "[/srv n1] n1, [/srv n2] n2", ""},
+		"nested paths":     {[]objects{service("db", "n1", "/a/b:/b", "/a:/a:files", "/a-b:/c")}, "[/a] n1, [/a-b] n1", ""},
+		"in skipped path":  {[]objects{service("db", "n1", "/a/b:/b", "/a:/a:none")}, "[/a] n1 none, [/a/b] n1", ""},
+		"command for path": {[]objects{service("db", "n1", "/a:/a:command")}, "[/a] n1", "saved as files"},
+		"keys of Warren":   {[]objects{service("db", "n1", "/var/lib:/a")}, "", "/var/lib is left out"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			down := st.Node("n3", func(n *warrenv1.Node) { n.Status.State = warrenv1.NodeState_NODE_STATE_DOWN })

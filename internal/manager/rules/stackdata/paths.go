@@ -17,6 +17,9 @@ func (f *finder) usePath(source string, u use) {
 	if source = path.Clean(source); u.writes() {
 		f.paths[source] = append(f.paths[source], u)
 	}
+	if specs.BackupMethod(u.spec, u.Mount) == byCommand {
+		f.warn("%s is saved as files, because the backup command of %s can replace only volumes", source, u.spec.GetName())
+	}
 }
 
 // addPaths adds the paths of nodes to which the stack writes. A folder comes before the paths in it.
