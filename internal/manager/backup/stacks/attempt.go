@@ -201,10 +201,10 @@ func keepCopies(s state.Snapshot, stack string, now time.Time) (keep time.Durati
 		due, err := cron.Parse(schedule.GetSpec().GetCron(), schedule.GetSpec().GetTimezone())
 		if err == nil && !schedule.GetSpec().GetPaused() {
 			next := due.Next(now, now)
-			keep = max(keep, due.Next(next, next).Sub(now)+24*time.Hour)
+			keep = max(keep, due.Next(next, next).Sub(now))
 		}
 	}
-	return min(keep, 15*24*time.Hour)
+	return min(keep, 14*24*time.Hour) + 24*time.Hour
 }
 
 // connect opens the repositories, and a stream to each node. It returns the id of the backup.
