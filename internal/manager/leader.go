@@ -12,6 +12,8 @@ import (
 	"github.com/cuemby/warren/internal/manager/cluster/leadership"
 	"github.com/cuemby/warren/internal/manager/loops"
 	"github.com/cuemby/warren/internal/manager/loops/runner"
+	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/requests/restoreops"
 	"github.com/cuemby/warren/internal/manager/requests/volumeops"
 	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -35,6 +37,8 @@ func (m *Manager) leaderWork(since time.Time) []leadership.Work {
 	images := newerimages.Worker{Checker: m.newerImages, Store: m.store, Proposer: m.proposer("images"), Logger: m.logger}
 	work := []leadership.Work{m.dispatcher.Run, backUp, m.newAlerts().Run, images.Run, m.comparisons.Run, m.membership.TrackReachable}
 	work = append(work, m.membership.RecordElection, m.membership.LeaveFullDisk, m.membership.PassLeadership, m.backupSets.Run)
+	restores := restoreops.Finisher{Write: requests.Writer{Store: m.store, Proposer: m.proposer("restores")}, Exchange: m.exchange}
+	work = append(work, restores.Work())
 	needs := loops.Dependencies{
 		NewID: id.New, LeadingSince: since, Build: admission.ThisBuild(), InUse: m.exchange.InUse,
 		Mirrors: m.dispatcher.MirrorReports(),

@@ -38,6 +38,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests/imageops"
 	"github.com/cuemby/warren/internal/manager/requests/networkops"
 	"github.com/cuemby/warren/internal/manager/requests/nodeops"
+	"github.com/cuemby/warren/internal/manager/requests/restoreops"
 	"github.com/cuemby/warren/internal/manager/requests/routeops"
 	"github.com/cuemby/warren/internal/manager/requests/scheduleops"
 	"github.com/cuemby/warren/internal/manager/requests/secretops"
@@ -302,11 +303,13 @@ func register(o Options, server *connect.Server, explain *explainService) {
 		Store: o.Store, Write: write, Exchange: o.Exchange, Backups: o.Backups, Mirrors: cmp.Or(o.Mirrors, &mirroring.Reports{}),
 	})
 	warrenv1connect.RegisterServiceServiceHandler(server, &serviceops.Handler{Store: o.Store, Write: write, Authority: o.Authority})
-	warrenv1connect.RegisterStackServiceHandler(server, &stackops.Handler{
-		Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Blobs: images,
-	})
+	deploys := &stackops.Handler{Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Blobs: images}
+	warrenv1connect.RegisterStackServiceHandler(server, deploys)
 	warrenv1connect.RegisterBackupServiceHandler(server, &backupops.Handler{
 		Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Sets: o.BackupSets, Runner: o.StackBackups,
+		Restores: &restoreops.Handler{
+			Finisher: restoreops.Finisher{Write: write, Exchange: o.Exchange}, Stacks: deploys, Images: images, Runner: o.StackBackups,
+		},
 	})
 	warrenv1connect.RegisterRouteServiceHandler(server, routesHandler(o))
 	warrenv1connect.RegisterTaskServiceHandler(server, &taskops.Handler{Store: o.Store})

@@ -81,6 +81,8 @@ func (c conversion) convertSnapshot(w io.Writer, from io.Reader) error {
 			}
 		case *statev1.Object_Mirror:
 			recoverMirror(o.Mirror)
+		case *statev1.Object_Stack:
+			forgetRestore(o.Stack)
 		case *statev1.Object_Schedule:
 			c.pauseSchedule(o.Schedule)
 		}
@@ -142,6 +144,11 @@ func pauseAlerts(spec *warrenv1.ClusterSpec) {
 // cluster, because its state may be outdated.
 func KeepCopies(s state.Snapshot) *state.Transaction {
 	t := state.New(time.Now())
+	for stack := range s.Stacks() {
+		if r := stack.GetRestore(); r != nil && !r.GetCommitted() {
+			state.Update(t, stack, forgetRestore)
+		}
+	}
 	for m := range s.Mirrors() {
 		state.Update(t, m, recoverMirror)
 	}
@@ -153,6 +160,14 @@ func KeepCopies(s state.Snapshot) *state.Transaction {
 		}
 	}
 	return t
+}
+
+// forgetRestore makes the leader end the restore of a stack without touching any data. The restore may
+// have been completed since this state, and tasks may have written to its volumes.
+func forgetRestore(stack *warrenv1.Stack) {
+	if r := stack.GetRestore(); r != nil {
+		stack.Restore = &warrenv1.StackRestore{Id: r.GetId()}
+	}
 }
 
 // keepCopy prevents a node from deleting its copy of a volume that still exists. The copy was

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/trust/caller"
@@ -62,6 +63,9 @@ func useOf(s state.Snapshot, stack string) (use specs.StackUse) {
 		nodes++
 	}
 	for service := range s.Services() {
+		if slot.IsTemporary(s, service) && specs.Replicas(service.GetSpec()) == 1 {
+			continue // a stack that uses its whole quota needs restores, too
+		}
 		if InStack(service.GetSpec(), stack) && !IsScheduled(service) && !service.GetRemoving() && (!specs.IsJob(service.GetSpec()) || !specs.JobEnded(service)) {
 			use.Add("service "+service.GetSpec().GetName(), service.GetSpec(), nodes)
 		}

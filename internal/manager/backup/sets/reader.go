@@ -75,6 +75,15 @@ func (s *Store) Choose(ctx context.Context, stack string, choice *warrenv1.Backu
 	return b, nil
 }
 
+// Earlier yields the older backups of the stack, newest first.
+func (b *Backup) Earlier(yield func(*warrenv1.StackBackup) bool) {
+	for _, other := range b.search.backups {
+		if other.GetAt().AsTime().Before(b.Record.GetAt().AsTime()) && !yield(other.StackBackup) {
+			return
+		}
+	}
+}
+
 // Close ends the use of the backup.
 func (b *Backup) Close() {
 	b.search.close()

@@ -12,6 +12,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/condition"
 	"github.com/cuemby/warren/internal/manager/rules/netconfig"
 	"github.com/cuemby/warren/internal/manager/rules/progress"
+	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/reason"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -158,6 +159,9 @@ func (f *findings) reached(at time.Time) bool {
 }
 
 func (f *findings) service(service *warrenv1.Service) {
+	if slot.IsTemporary(f.Snapshot, service) {
+		return // the restore reports its failure
+	}
 	spec, name := service.GetSpec(), service.GetSpec().GetName()
 	f.describe(warrenv1.EventObject_EVENT_OBJECT_SERVICE, service.GetMeta().GetId(), name, spec.GetAlerts())
 	f.routes(service)

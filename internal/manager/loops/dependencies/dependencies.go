@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/manager/loops/runner"
+	"github.com/cuemby/warren/internal/manager/rules/changes"
 	"github.com/cuemby/warren/internal/manager/rules/progress"
 	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
@@ -142,12 +143,16 @@ func decide(s state.Snapshot, id string, now time.Time) (*state.Transaction, tim
 }
 
 // hasStarted reports whether a task of the service was sent to a node. Each run of a job counts
-// separately.
+// separately, and tasks from before a restore do not count.
 func hasStarted(service *warrenv1.Service, slots []slot.Slot) bool {
 	if run := service.GetJob(); specs.IsJob(service.GetSpec()) && run != nil {
 		return run.GetRevision() == service.GetRevision() && run.GetStartedAt() != nil
 	}
-	return !slot.NeverStarted(slots)
+	outdated := func(t *warrenv1.Task) bool { return changes.Outdated(service, t) }
+	return slices.ContainsFunc(slots, func(in slot.Slot) bool {
+		tasks := slices.DeleteFunc(slices.Concat(in.Live, in.Ending, in.Ended, in.Spent), outdated)
+		return !slot.NeverStarted([]slot.Slot{{Live: tasks}})
+	})
 }
 
 // firstUnmet returns the first condition that is not met, as the reason why a service waits. It

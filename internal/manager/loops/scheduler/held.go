@@ -52,6 +52,9 @@ func (v *view) placeHeld(s state.Snapshot, now time.Time, limit int) (wake time.
 // findForHeld returns the node that a held task would get after the end of the other tasks of its
 // slot, or the reason why it would get none.
 func (v *view) findForHeld(s state.Snapshot, g *group, t *warrenv1.Task, now time.Time) (*node, *warrenv1.Reason) {
+	if v.restoring.has(t.GetServiceId()) {
+		return nil, waitsForRestore
+	}
 	if v.runsTogether(t) {
 		return v.findTogether(s, g, t, now)
 	}

@@ -24,7 +24,7 @@ var declaration = runner.Declaration{
 	Inputs: []statev1.Table{
 		statev1.Table_TABLE_SERVICE, statev1.Table_TABLE_REVISION, statev1.Table_TABLE_NODE, statev1.Table_TABLE_TASK,
 		statev1.Table_TABLE_VOLUME, statev1.Table_TABLE_VOLUME_COPY, statev1.Table_TABLE_SCHEDULE,
-		statev1.Table_TABLE_NETWORK, statev1.Table_TABLE_MIRROR,
+		statev1.Table_TABLE_NETWORK, statev1.Table_TABLE_MIRROR, statev1.Table_TABLE_STACK,
 	},
 	Outputs: []runner.Output{
 		{Table: statev1.Table_TABLE_TASK, Update: []string{"node_id", "status"}}, // only of pending tasks
@@ -65,7 +65,7 @@ func (s *Scheduler) Observe(at state.Snapshot, changes []state.Change) {
 	for _, c := range changes {
 		s.view.observe(at, c)
 	}
-	if slices.ContainsFunc(changes, changesGroups) {
+	if slices.ContainsFunc(changes, changesGroups) || slices.ContainsFunc(changes, changesRestore) {
 		s.view.regroup(at)
 		s.view.mirrors.stale = true
 	}

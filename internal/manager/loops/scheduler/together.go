@@ -18,7 +18,8 @@ import (
 )
 
 // regroup finds the services whose tasks run together with tasks of other services. Their waiting tasks
-// are in view.held, because each of them needs its own search for a node.
+// are in view.held, because each of them needs its own search for a node. So are those that wait
+// for a restore.
 func (v *view) regroup(s state.Snapshot) {
 	var joined set[string]
 	for guest := range s.ServicesSharing() {
@@ -45,7 +46,8 @@ func (v *view) regroup(s state.Snapshot) {
 			v.neighbors[id] = ids
 		}
 	}
-	if maps.Equal(joined, v.joined) {
+	restoring := awaitingRestore(s)
+	if maps.Equal(joined, v.joined) && maps.Equal(restoring, v.restoring) {
 		return
 	}
 	var waiting []boundTask
@@ -62,14 +64,15 @@ func (v *view) regroup(s state.Snapshot) {
 		}
 	}
 	waiting = slices.DeleteFunc(waiting, func(w boundTask) bool {
-		return joined.has(w.task.GetServiceId()) == v.joined.has(w.task.GetServiceId())
+		id := w.task.GetServiceId()
+		return joined.has(id) == v.joined.has(id) && restoring.has(id) == v.restoring.has(id)
 	})
 	slices.SortFunc(waiting, func(a, b boundTask) int { return byAge(a.task, b.task) })
 	for _, w := range waiting {
 		v.leave(w.group, w.task)
 		w.group.queue = slices.DeleteFunc(w.group.queue, func(id string) bool { return id == w.task.GetMeta().GetId() })
 	}
-	v.joined = joined
+	v.joined, v.restoring = joined, restoring
 	for _, w := range waiting {
 		v.join(w.group, w.task)
 	}
@@ -88,7 +91,9 @@ func (v *view) runsTogether(t *warrenv1.Task) bool {
 }
 
 // placedAlone reports whether a waiting task belongs in view.held.
-func (v *view) placedAlone(t *warrenv1.Task) bool { return t.GetHeld() || v.runsTogether(t) }
+func (v *view) placedAlone(t *warrenv1.Task) bool {
+	return t.GetHeld() || v.runsTogether(t) || v.restoring.has(t.GetServiceId())
+}
 
 // findTogether returns the node for a task that runs together with tasks of other services, or the reason
 // why it has none.

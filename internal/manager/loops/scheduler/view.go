@@ -57,6 +57,8 @@ type view struct {
 	held map[string]*heldTask
 	// joined contains the ids of the services whose tasks run together with tasks of other services.
 	joined set[string]
+	// restoring contains the ids of the services whose tasks wait in `held` for the restore of their stack.
+	restoring set[string]
 	// neighbors contains the sets of together.Neighbors, by the id of each of their services. These services
 	// are in `joined`, too.
 	neighbors map[string][]string

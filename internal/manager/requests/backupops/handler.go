@@ -7,23 +7,22 @@ import (
 	"github.com/cuemby/warren/internal/manager/backup/stacks"
 	"github.com/cuemby/warren/internal/manager/dispatch/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/requests/restoreops"
 	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
-	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
 // Handler implements warrenv1connect.BackupServiceHandler.
 type Handler struct {
-	warrenv1connect.UnimplementedBackupServiceHandler
-
 	Store     *state.Store
 	Write     requests.Writer
 	Authority *authority.Authority
 	Exchange  *relay.Exchange
 	Sets      *sets.Store
 	Runner    *stacks.Runner
+	Restores  *restoreops.Handler
 }
 
 // TestBackupTarget implements warrenv1connect.BackupServiceHandler.

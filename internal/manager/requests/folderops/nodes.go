@@ -188,7 +188,7 @@ func (c *Choice) createdInside(n *warrenv1.Node, at string) bool {
 const maxExcluded = 16
 
 // constraints returns the constraints that keep a service on the nodes that have a folder.
-func (c *Choice) constraints(f *folder, p program) (all []string) {
+func (c *Choice) constraints(f *folder, p program) []string {
 	if len(f.GetLackingNodes()) == 0 || specs.IsGlobal(p.spec) {
 		return nil
 	}
@@ -196,7 +196,12 @@ func (c *Choice) constraints(f *folder, p program) (all []string) {
 	if slices.ContainsFunc(c.nodes, f.isOn) && !slices.ContainsFunc(allowed, f.isOn) {
 		return nil // the placement allows only other nodes, which need a folder of their own
 	}
-	if len(f.GetNodes()) == 1 {
+	return Constraints(f.Folder)
+}
+
+// Constraints returns the constraints that allow only the nodes that have a folder.
+func Constraints(f *warrenv1.Folder) (all []string) {
+	if len(f.GetNodes()) == 1 && len(f.GetLackingNodes()) > 0 {
 		return []string{"node.hostname == " + f.GetNodes()[0]}
 	}
 	for _, host := range f.GetLackingNodes()[:min(maxExcluded, len(f.GetLackingNodes()))] {

@@ -16,6 +16,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests/folderops"
 	"github.com/cuemby/warren/internal/manager/requests/planning"
 	"github.com/cuemby/warren/internal/manager/requests/serviceops"
+	"github.com/cuemby/warren/internal/manager/requests/volumeops"
 	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/changes"
 	"github.com/cuemby/warren/internal/manager/rules/mirroring"
@@ -58,6 +59,8 @@ type deployment struct {
 	restored time.Time
 	// replaced is the content of the current deploy, which a rollback replaces.
 	replaced *warrenv1.StackSpec
+	// saved is set if the content comes from a backup.
+	saved *Saved
 }
 
 // prunes reports whether the deploy removes a service of the stack that the deploy's spec does not
@@ -87,6 +90,9 @@ func hasService(spec *warrenv1.StackSpec, name string) bool {
 // keepsReplicas reports whether an existing service keeps its number of replicas, because the files
 // of the deploy do not contain this number. Users then change it with `service scale`.
 func (d *deployment) keepsReplicas(service *warrenv1.ServiceSpec) bool {
+	if d.saved != nil {
+		return false
+	}
 	if inFiles, known := d.spec.GetReplicasInFiles()[service.GetName()]; known {
 		return !inFiles
 	}
@@ -447,6 +453,9 @@ func (h *Handler) DeleteStack(ctx context.Context, req *warrenv1.DeleteStackRequ
 			_, err := FindStack(s, name)
 			return err
 		}
+		if err := CheckNoRestore(stack); err != nil && stack.GetRestore().GetProblem() == "" {
+			return err
+		}
 		if part := partOf(s, name); req.GetOnlyEmpty() && part != "" {
 			return refusal.NotPossible("stack %s still has the %s", name, part)
 		}
@@ -476,8 +485,11 @@ func (h *Handler) DeleteStack(ctx context.Context, req *warrenv1.DeleteStackRequ
 			t.Create(res.Stack)
 		case !stack.GetRemoving(), all && !stack.GetRemovingVolumes():
 			state.Update(t, stack, func(after *warrenv1.Stack) {
-				after.Removing, after.RemovingVolumes, res.Stack = true, all, after
+				after.Removing, after.RemovingVolumes, after.Restore, res.Stack = true, all, nil, after
 			})
+		}
+		if restore := stack.GetRestore(); restore != nil {
+			volumeops.StackHold(restore.GetId()).Release(s, t)
 		}
 		return nil
 	})

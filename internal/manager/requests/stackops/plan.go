@@ -62,6 +62,9 @@ func (h *Handler) plan(ctx context.Context, s state.Snapshot, t *state.Transacti
 	if s.Stack(d.stack).GetRemoving() { // since awaitRemoval
 		return nil, refusal.NotPossible("stack %s is being removed and cannot be changed", d.stack)
 	}
+	if err := CheckNoRestore(s.Stack(d.stack)); err != nil && d.saved == nil {
+		return nil, err
+	}
 	p := &stackPlan{deployment: d, handler: h, before: s, transaction: t, newValues: map[specs.SecretVersion]stackValue{}, content: &warrenv1.StackSpec{
 		ExternalVolumes: d.spec.GetExternalVolumes(), ReplicasInFiles: d.spec.GetReplicasInFiles(),
 	}}
@@ -83,6 +86,9 @@ func (h *Handler) plan(ctx context.Context, s state.Snapshot, t *state.Transacti
 	if err := p.predict(); err != nil {
 		return nil, err
 	}
+	if d.saved != nil {
+		p.renumberVersions()
+	}
 	for _, service := range p.services {
 		if err := p.planService(ctx, service); err != nil {
 			return nil, err
@@ -95,7 +101,7 @@ func (h *Handler) plan(ctx context.Context, s state.Snapshot, t *state.Transacti
 	if err := p.planMirrors(); err != nil {
 		return nil, err
 	}
-	if len(p.problems) > 0 {
+	if len(p.problems) > 0 || d.saved != nil && d.saved.Temporary {
 		return p, nil
 	}
 	if len(p.newVersions) > 0 {

@@ -86,6 +86,10 @@ func stackMounts(spec *warrenv1.StackSpec) (all []*warrenv1.Mount) {
 // planFolders decides what the sources of bind mounts stand for, and continues the plan with the
 // rewritten mounts.
 func (p *stackPlan) planFolders(ctx context.Context) error {
+	if p.saved != nil {
+		p.planSavedFolders()
+		return nil
+	}
 	for i, spec := range p.spec.GetVolumes() {
 		if spec.GetFolder() != nil {
 			p.refuse("volume.folder", fmt.Sprintf("spec.volumes[%d].folder", i), "only the managers set it: list the path in spec.folders")

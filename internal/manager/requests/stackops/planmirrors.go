@@ -28,7 +28,7 @@ func (p *stackPlan) plannedSize(path string, existing *warrenv1.Volume, wanted *
 	has, name := existing.GetSpec(), wanted.GetName()
 	size := func(spec *warrenv1.VolumeSpec) string { return sizeFlag(spec.GetSizeBytes()) }
 	warn := func(format string, args ...any) { p.warnings = append(p.warnings, fmt.Sprintf(format, args...)) }
-	own, rollback := requests.InStack(has, p.deployment.stack), p.rollbackOf != 0
+	own, rollback := requests.InStack(has, p.deployment.stack), p.rollbackOf != 0 || p.saved != nil
 	switch {
 	case wanted.GetMirrored() && !has.GetMirrored() && rollback:
 		warn("volume %s is not mirrored any more: `warrenctl volume mirror %[1]s --size %s` converts it", name, size(wanted))

@@ -32,7 +32,7 @@ func (p *stackPlan) planSecrets(ctx context.Context) error {
 			p.refuse("secret.kind", path+".kind", "a stack cannot contain the login for a registry: run `warrenctl registry login %s`", name)
 			continue
 		}
-		if spec.GetKind() == specs.FilesKind && p.rollbackOf == 0 {
+		if spec.GetKind() == specs.FilesKind && p.rollbackOf == 0 && p.saved == nil {
 			p.refuse("secret.kind", path+".kind", "the managers create the secrets for files: list their paths in spec.folders")
 			continue
 		}
@@ -94,10 +94,11 @@ func (p *stackPlan) planSecret(ctx context.Context, existing *warrenv1.Secret, s
 		kind, name = warrenv1.StackObjectKind_STACK_OBJECT_KIND_FILES, spec.GetLabels()[specs.FilesPathLabel]
 	}
 	secretID := specs.SecretID(spec.GetKind(), spec.GetName())
+	values := append(p.olderValues(secretID), value)
 	if existing == nil {
 		p.add(kind, name, warrenv1.StackAction_STACK_ACTION_CREATE)
 		created := &warrenv1.Secret{Meta: &warrenv1.Meta{Id: secretID}, Spec: spec}
-		if version, err = p.addValue(ctx, created, requests.LastVersion(p.before, secretID), value); err != nil {
+		if version, err = p.addValues(ctx, created, requests.LastVersion(p.before, secretID), values); err != nil {
 			return 0, err
 		}
 		p.transaction.Create(created)
@@ -111,7 +112,7 @@ func (p *stackPlan) planSecret(ctx context.Context, existing *warrenv1.Secret, s
 	}
 	// If the value becomes a template, or is no longer a template, the tasks receive a file with
 	// another content.
-	changed := !value.is(current) || existing.GetSpec().GetTemplate() != spec.GetTemplate()
+	changed := !value.is(current) || existing.GetSpec().GetTemplate() != spec.GetTemplate() || len(values) > 1
 	if !changed && proto.Equal(existing.GetSpec(), spec) {
 		p.add(kind, name, warrenv1.StackAction_STACK_ACTION_KEEP)
 		return version, nil
@@ -121,7 +122,7 @@ func (p *stackPlan) planSecret(ctx context.Context, existing *warrenv1.Secret, s
 		after.Spec = spec
 		if changed {
 			p.newVersions = append(p.newVersions, secretID)
-			version, err = p.addValue(ctx, after, version, value)
+			version, err = p.addValues(ctx, after, version, values)
 		}
 	})
 	return version, err

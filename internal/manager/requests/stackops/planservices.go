@@ -112,6 +112,9 @@ func (p *stackPlan) planService(ctx context.Context, service *plannedService) er
 	if service.before.GetRemoving() { // the removal started after awaitRemoval
 		return admission.NameTaken(service.before)
 	}
+	if p.saved != nil {
+		return p.planSavedService(ctx, service)
+	}
 	platforms := service.spec.GetPlacement().GetImagePlatforms()
 	spec, err := p.keepVersions(service.before, admission.WithoutImagePlatforms(service.spec))
 	if err != nil {

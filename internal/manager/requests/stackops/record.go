@@ -106,7 +106,7 @@ func equal[M proto.Message](a, b M) bool { return proto.Equal(a, b) }
 // findReplacedTasks finds out for which services the deploy replaces tasks. This can include a
 // service whose spec does not change, if it uses a secret that has a new value.
 func (p *stackPlan) findReplacedTasks() error {
-	if p.transaction.Len() == 0 {
+	if p.transaction.Len() == 0 || p.saved != nil {
 		return nil
 	}
 	after, _, err := p.before.DryRun(p.transaction)

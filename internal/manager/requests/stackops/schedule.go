@@ -21,6 +21,8 @@ import (
 func (d *deployment) prunesSchedule(schedule *warrenv1.Schedule) bool {
 	name := schedule.GetSpec().GetName()
 	switch {
+	case d.saved != nil && schedule.GetSpec().GetJob() == nil: // the content has no schedules of backups
+		return false
 	case hasService(d.spec, name):
 		return true
 	case !d.prune || d.rollbackOf == 0:

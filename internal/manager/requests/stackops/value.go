@@ -143,6 +143,16 @@ func (p *stackPlan) missingValues() (indexes []uint32) {
 	return indexes
 }
 
+// addValues calls addValue for each value, and returns the number of the last version.
+func (p *stackPlan) addValues(ctx context.Context, secret *warrenv1.Secret, last uint64, values []stackValue) (_ uint64, err error) {
+	for _, v := range values {
+		if last, err = p.addValue(ctx, secret, last, v); err != nil {
+			return 0, err
+		}
+	}
+	return last, nil
+}
+
 // addValue adds a version with the value v to a secret that the transaction creates or updates. It
 // returns the number of the version. `last` is the highest number that a version has had.
 func (p *stackPlan) addValue(ctx context.Context, secret *warrenv1.Secret, last uint64, v stackValue) (uint64, error) {

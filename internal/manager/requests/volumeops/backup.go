@@ -269,7 +269,7 @@ func (v *volumeHold) create(s state.Snapshot, t *state.Transaction, volume *warr
 		// The scheduler may place the volume's first task at the same time, and create another,
 		// empty copy. The scheduler's transaction checks the volume, and this transaction writes
 		// the volume. So only one of the two transactions succeeds.
-		state.Update(t, volume, func(*warrenv1.Volume) {})
+		state.Amend(t, volume, func(*warrenv1.Volume) {})
 	}
 	return c, nil
 }

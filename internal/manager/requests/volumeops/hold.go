@@ -3,6 +3,7 @@ package volumeops
 import (
 	"cmp"
 	"context"
+	"maps"
 	"strings"
 	"time"
 
@@ -42,7 +43,9 @@ func (h *Handler) newHold(operation warrenv1.VolumeOperation) *volumeHold {
 // or another command holds it.
 func (v *volumeHold) checkFree(s state.Snapshot, c *warrenv1.VolumeCopy) error {
 	host := cmp.Or(s.Hostname(c.GetNodeId()), c.GetNodeId())
-	switch {
+	switch restore := restoringStack(s, c.GetVolumeId()).GetRestore(); {
+	case restore != nil && restore.GetId() != v.hold.GetId():
+		return refusal.NotPossible("volume %s is being restored with its stack: try again when that has finished", c.GetVolumeName())
 	case c.GetHold() != nil && c.GetHold().GetId() != v.hold.GetId():
 		return refusal.NotPossible("volume %s is in use on %s by another command (%s): try again when that has finished",
 			c.GetVolumeName(), host, mirroring.Operation(c.GetHold()))
@@ -174,6 +177,10 @@ func ReleaseVolumes(store *state.Store, proposer state.Proposer) func(context.Co
 	ofMirrors := map[string]bool{}
 	for m := range store.Snapshot().Mirrors() {
 		ofMirrors[m.GetHold().GetId()] = true
+	}
+	for stack := range store.Snapshot().Stacks() { // the restore of a stack outlasts its leader
+		delete(ofMirrors, stack.GetRestore().GetId())
+		maps.DeleteFunc(left, func(_, hold string) bool { return hold == stack.GetRestore().GetId() })
 	}
 	write := requests.Writer{Store: store, Proposer: proposer}
 	return func(ctx context.Context) error {

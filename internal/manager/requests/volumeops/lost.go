@@ -95,20 +95,33 @@ func (r *volumeRestore) needsConsent(s state.Snapshot, c *warrenv1.VolumeCopy) e
 // supersede adds the writes after which no task uses the lost copy. The liveness loop marks the
 // retired tasks as lost, and their slots get new tasks.
 func (r *volumeRestore) supersede(s state.Snapshot, t *state.Transaction) error {
-	node, old := s.Node(r.lost.GetNodeId()), s.VolumeCopy(r.lost.GetVolumeId(), r.lost.GetNodeId())
-	if node != nil && !isLost(s, r.lost) {
-		return refusal.Errorf(refusal.Changed, "%s has returned during the restore, with newer data, so nothing was changed", requests.NodeName(node))
-	}
-	if old == nil || node == nil {
-		// The node was removed, and its tasks wait for this restore, because they have no other data.
-		return nil
-	}
-	t.Check(node)
-	state.Update(t, old, func(c *warrenv1.VolumeCopy) { c.Superseded, c.Slots, c.UsedAt = true, nil, state.LastUse(c) })
-	for _, task := range copyUsers(s, old) {
+	users, err := Supersede(s, t, r.lost)
+	for _, task := range users {
 		stopping.ForTask(s, task, time.Now()).Stop(t, task, stopping.Failure)
 	}
-	return nil
+	return err
+}
+
+// Supersede marks copies on nodes that are down as replaced. The caller must stop the returned tasks.
+func Supersede(s state.Snapshot, t *state.Transaction, lost ...*warrenv1.VolumeCopy) ([]*warrenv1.Task, error) {
+	var replaced []*warrenv1.VolumeCopy
+	checked := map[string]bool{}
+	for _, c := range lost {
+		node, old := s.Node(c.GetNodeId()), s.VolumeCopy(c.GetVolumeId(), c.GetNodeId())
+		if node != nil && !isLost(s, c) {
+			return nil, refusal.Errorf(refusal.Changed, "%s has returned during the restore, with newer data, so nothing was changed",
+				requests.NodeName(node))
+		}
+		if old == nil || node == nil {
+			continue // the node was removed, and its tasks wait for this restore, because they have no other data
+		}
+		if !checked[c.GetNodeId()] {
+			t.Check(node)
+		}
+		replaced, checked[c.GetNodeId()] = append(replaced, old), true
+		state.Amend(t, old, func(c *warrenv1.VolumeCopy) { c.Superseded, c.Slots, c.UsedAt = true, nil, state.LastUse(c) })
+	}
+	return copyUsers(s, replaced...), nil
 }
 
 // otherLostCopies returns the copies of other volumes that the tasks of the lost copy need, too.

@@ -27,6 +27,7 @@ const (
 	Abort             = warrenv1.ChangeCause_CHANGE_CAUSE_ABORT
 	AutomaticRollback = warrenv1.ChangeCause_CHANGE_CAUSE_AUTOMATIC_ROLLBACK
 	Dependency        = warrenv1.ChangeCause_CHANGE_CAUSE_DEPENDENCY
+	Restored          = warrenv1.ChangeCause_CHANGE_CAUSE_RESTORE
 )
 
 // List contains the changes of one service, oldest first. Its methods return nil if they find no change.

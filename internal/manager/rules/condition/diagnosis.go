@@ -127,6 +127,9 @@ func (s Judge) pendingCause(t *warrenv1.Task) cause {
 		c.rank, c.key, c.message, c.remedy = otherService, text, text, s.dependencyRemedy(t, why)
 		return c
 	}
+	if why.GetCode() == warrenv1.ReasonCode_REASON_CODE_WAITS_FOR_RESTORE {
+		return s.restoreWait(t)
+	}
 	if why.GetProvider() != nil {
 		return s.providerCause(t, why)
 	}

@@ -48,6 +48,9 @@ func (s Judge) ofServices(stack *warrenv1.Stack) *warrenv1.Condition {
 	if stack.GetRemoving() {
 		return s.condition(Changing, changed, because("is being removed", ""))
 	}
+	if restore := restoreCauses(stack); restore != nil {
+		return s.fromCauses(restore, changed)
+	}
 	if len(services) == 0 {
 		return s.condition(Working, changed, nil)
 	}
@@ -110,7 +113,8 @@ func (s Judge) ExplainStack(stack *warrenv1.Stack) *warrenv1.ExplainResponse {
 			c.Objects, c.Count = nil, 0
 		}
 	}
-	res.Causes = slices.Concat(res.GetCauses(), s.failedSchedules(stack).list(), s.backupNotes(name).list(), rollbacks.list())
+	res.Causes = slices.Concat(restoreCauses(stack).list(), res.GetCauses(), s.failedSchedules(stack).list(),
+		s.backupNotes(name).list(), rollbacks.list())
 	res.Actual = fmt.Sprintf("%d of %d work", working, len(services)) + texts.WithPrefix("; ", s.BackupAge(name))
 	return res
 }

@@ -1,0 +1,124 @@
+package restoreops
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/cuemby/warren/internal/manager/backup/content"
+	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/requests/stackops"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
+	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/model/specs"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// check plans the restore, and tries all its writes with the rights of the user on a copy of the state.
+// It returns the first message of the answer.
+func (r *restore) check(ctx context.Context) (*warrenv1.RestoreStackResponse, error) {
+	text, err := r.backup.Content(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c, err := content.Parse(text, r.stack)
+	if err = cmp.Or(err, content.Validate(r.backup.Record)); err != nil {
+		return nil, r.invalid(err.Error())
+	}
+	s := r.Write.Store.Snapshot()
+	if err := r.checkStack(s); err != nil {
+		return nil, err
+	}
+	present := specs.StackTemplates(content.Of(s, r.stack).GetSpec())
+	r.saved, r.programs = &stackops.Saved{StackContent: c, Stack: r.stack}, present
+	if r.deploys() {
+		r.programs = specs.StackTemplates(c.GetSpec())
+	} else if now, then := s.Stack(r.stack).GetDeploy(), r.backup.Record.GetDeploy(); now != 0 && now != then {
+		r.warn("the data is from deploy %d, but the services stay as in deploy %d, and their migrations do not run again", then, now)
+	}
+	if err := r.findTargets(ctx, s); err != nil {
+		return nil, err
+	}
+	if err := r.adapt(s); err != nil {
+		return nil, err
+	}
+	if err := r.rehearse(ctx); err != nil {
+		return nil, err
+	}
+	first := &warrenv1.RestoreStackResponse{Backup: r.backup.Record, Deploy: r.result.GetDeploy()}
+	first.Replaces = r.deploys() && len(present) > 0 || len(r.lost) > 0 ||
+		slices.ContainsFunc(r.targets, func(to *target) bool { return to.replaces })
+	for part, targets := range r.parts() {
+		r.warnOfEmptyStart(part)
+		part = proto.CloneOf(part)
+		part.Node = s.Hostname(targets[0].GetNodeId())
+		first.Parts = append(first.Parts, part)
+	}
+	if first.Warnings = r.warnings; first.GetReplaces() && !r.req.GetNoBackup() {
+		_, err = r.undoSchedule(s)
+	}
+	return first, err
+}
+
+func (r *restore) invalid(why string) error {
+	return refusal.NotPossible("backup %s cannot be restored: %s: choose another one", r.backup.Record.GetId(), why)
+}
+
+// checkStack returns an error if no restore of the stack can begin.
+func (r *restore) checkStack(s state.Snapshot) error {
+	switch stack := s.Stack(r.stack); {
+	case stack.GetRemoving():
+		return refusal.NotPossible("stack %s is still being removed: restore it when `warrenctl stack ls` no longer shows it", r.stack)
+	case stack.GetRestore().GetProblem() == "":
+		return stackops.CheckNoRestore(stack)
+	case !r.wholeStack() && stack.GetRestore().GetWholeStack():
+		return refusal.NotPossible("the last restore of stack %s is incomplete: run `warrenctl stack restore %[1]s`", r.stack)
+	}
+	return nil
+}
+
+// rehearse makes the writes of all steps on a copy of the state.
+func (r *restore) rehearse(ctx context.Context) error {
+	for part, targets := range r.parts() {
+		if part.GetMethod() != byCommand {
+			continue
+		}
+		loader, err := r.loader(part, targets)
+		if err != nil {
+			return err
+		}
+		planned := requests.WithPlan(ctx, &requests.Plan{})
+		if err := cmp.Or(r.begin(planned), r.startLoader(planned, loader, true)); err != nil {
+			return err
+		}
+	}
+	planned := requests.WithPlan(ctx, &requests.Plan{})
+	if err := r.begin(planned); err != nil {
+		return err
+	}
+	if _, err := r.stop(planned); err != nil {
+		return err
+	}
+	return r.commit(planned, true)
+}
+
+// warnOfEmptyStart warns if the data of a part began empty after other data was lost. The newest backup is
+// then hardly the one that the user wants.
+func (r *restore) warnOfEmptyStart(part *warrenv1.BackupPart) {
+	if !part.GetBeganEmpty() {
+		return
+	}
+	for earlier := range r.backup.Earlier {
+		if slices.ContainsFunc(earlier.GetParts(), func(p *warrenv1.BackupPart) bool {
+			return p.GetRepository() == part.GetRepository() && p.GetDataId() != part.GetDataId()
+		}) {
+			r.warn("volume %s began empty before this backup: the last backup of its earlier data is %s, which --backup chooses",
+				strings.Join(stackdata.Names(part), ", "), earlier.GetId())
+			return
+		}
+	}
+}

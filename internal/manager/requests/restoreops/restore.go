@@ -1,0 +1,202 @@
+package restoreops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"iter"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/cuemby/warren/internal/id"
+	"github.com/cuemby/warren/internal/manager/dispatch/relay"
+	"github.com/cuemby/warren/internal/manager/requests/imageops"
+	"github.com/cuemby/warren/internal/manager/requests/stackops"
+	"github.com/cuemby/warren/internal/manager/rules/condition"
+	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
+	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/texts"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+)
+
+// Handler restores stacks.
+type Handler struct {
+	Finisher
+	Stacks *stackops.Handler
+	Images *imageops.Handler
+	Runner Runner
+}
+
+// Runner makes the backups of stacks. stacks.Runner implements it.
+type Runner interface {
+	Reserve(ctx context.Context, stack string) (release func(), err error)
+	BeforeRestore(context.Context, *warrenv1.ScheduleSpec, func(stackdata.Part) bool, func(*warrenv1.BackupProgress)) (*warrenv1.StackBackup, error)
+}
+
+// Backup is the backup that a user has chosen.
+type Backup struct {
+	Reader
+	Record *warrenv1.StackBackup
+	// Earlier yields the older backups, newest first.
+	Earlier  iter.Seq[*warrenv1.StackBackup]
+	Source   *warrenv1.BackupSource
+	Warnings []string
+	// Serve lets the agent at the other end of a stream read a repository.
+	Serve func(context.Context, *relay.Stream, *warrenv1.RepositoryAccess) Reports
+}
+
+// Reader reads the files of a backup.
+type Reader interface {
+	Content(context.Context) ([]byte, error)
+	Blob(ctx context.Context, digest string) (io.ReadCloser, error)
+	Repository(context.Context, *warrenv1.BackupPart) (*warrenv1.RepositoryAccess, error)
+}
+
+// restore is one call of Restore.
+type restore struct {
+	*Handler
+	req       *warrenv1.RestoreStackRequest
+	backup    *Backup
+	id, stack string
+	saved     *stackops.Saved
+	// programs are the services and scheduled jobs that the stack has after the restore.
+	programs []*warrenv1.ServiceSpec
+	targets  []*target
+	// lost are the copies on nodes that are down which no task uses after the restore.
+	lost     []*warrenv1.VolumeCopy
+	warnings []string
+	result   *warrenv1.RestoreStackResponse
+	// existed is false if the stack has no deploy after the commit, and disappears with the restore.
+	existed bool
+
+	mu   sync.Mutex // guards the following fields
+	send func(*warrenv1.RestoreStackResponse) error
+	done map[*warrenv1.BackupPart]int64 // staged bytes
+}
+
+// wholeStack reports whether all tasks of the stack stop, and deploys whether its services change, too.
+func (r *restore) wholeStack() bool { return r.req.GetVolume() == "" }
+func (r *restore) deploys() bool    { return r.wholeStack() && !r.req.GetDataOnly() }
+
+func (r *restore) warn(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(r.warnings, text) {
+		r.warnings = append(r.warnings, text)
+	}
+}
+
+// report sends progress. If the user has left, the context of the call ends.
+func (r *restore) report(p *warrenv1.BackupProgress) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_ = r.send(&warrenv1.RestoreStackResponse{Progress: p})
+}
+
+// Restore answers a call of RestoreStack.
+func (h *Handler) Restore(ctx context.Context, req *warrenv1.RestoreStackRequest, b *Backup, send func(*warrenv1.RestoreStackResponse) error) error {
+	r := &restore{Handler: h, req: req, backup: b, id: id.New(), stack: req.GetStack(), send: send, warnings: slices.Clone(b.Warnings)}
+	first, err := r.check(ctx)
+	if err != nil {
+		return err
+	}
+	if err := send(first); err != nil || req.GetDryRun() {
+		return err
+	}
+	release, err := h.Runner.Reserve(ctx, r.stack)
+	if err != nil {
+		return err
+	}
+	defer release()
+	undo, err := r.run(ctx, first.GetReplaces() && !req.GetNoBackup())
+	if err != nil {
+		// If this fails, the manager is no longer the leader, and the next one repeats it.
+		_ = h.abandon(context.WithoutCancel(ctx), r.stack, r.id)
+		return err
+	}
+	r.report(&warrenv1.BackupProgress{Activity: "replacing the data"})
+	if err := r.awaitEnd(ctx); err != nil {
+		return err
+	}
+	r.result.Done, r.result.UndoBackup, r.result.Warnings = true, undo, r.warnings[len(first.GetWarnings()):]
+	return send(r.result)
+}
+
+// run does all steps up to the commit. It returns the id of the backup with the replaced data.
+func (r *restore) run(ctx context.Context, backUp bool) (undo string, err error) {
+	if err := r.begin(context.WithoutCancel(ctx)); err != nil {
+		return "", err
+	}
+	if err := r.stage(ctx); err != nil {
+		return "", err
+	}
+	if r.deploys() {
+		if err := r.upload(ctx, r.saved); err != nil {
+			return "", err
+		}
+	}
+	r.report(&warrenv1.BackupProgress{Activity: "stopping the tasks"})
+	err = r.await(ctx, func(state.Snapshot) (bool, error) {
+		running, err := r.stop(ctx)
+		return running == 0, err
+	})
+	if err == nil && backUp {
+		undo, err = r.backUp(ctx)
+	}
+	if err == nil && r.deploys() {
+		err = r.upload(ctx, r.saved) // uploads expire, and the backup may have taken long
+	}
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		return "", err
+	}
+	return undo, r.commit(context.WithoutCancel(ctx), false)
+}
+
+// undoSchedule returns the schedule whose target receives the replaced data.
+func (r *restore) undoSchedule(s state.Snapshot) (*warrenv1.ScheduleSpec, error) {
+	all := stackdata.Schedules(s, r.stack)
+	if len(all) == 0 {
+		return nil, refusal.NotPossible("stack %s has no target for a backup of what the restore replaces: "+
+			"set one with `warrenctl stack backup %[1]s --to TARGET`, or add --no-backup", r.stack)
+	}
+	return all[max(0, slices.Index(all, s.Schedule(r.backup.Record.GetSchedule())))].GetSpec(), nil
+}
+
+// backUp saves what the restore replaces.
+func (r *restore) backUp(ctx context.Context) (string, error) {
+	s := r.Write.Store.Snapshot()
+	schedule, err := r.undoSchedule(s)
+	if err != nil {
+		return "", err
+	}
+	undo, err := r.Runner.BeforeRestore(ctx, schedule, func(p stackdata.Part) bool {
+		return slices.ContainsFunc(r.targets, func(to *target) bool { return to.replaces && to.isIn(s, p.BackupPart) })
+	}, r.report)
+	for _, to := range r.targets {
+		saved := slices.ContainsFunc(undo.GetParts(), func(p *warrenv1.BackupPart) bool { return to.isIn(s, p) })
+		if err == nil && to.replaces && !saved {
+			err = fmt.Errorf("it lacks %s%s", to, texts.WithPrefix(": ", strings.Join(undo.GetWarnings(), "; ")))
+		}
+	}
+	if err != nil {
+		return "", refusal.NotPossible("nothing was restored, because the backup of the present data has failed: %v; "+
+			"to restore without this backup, add --no-backup", err)
+	}
+	return undo.GetId(), nil
+}
+
+// awaitEnd waits until the Finisher has completed the restore, or has found a problem.
+func (r *restore) awaitEnd(ctx context.Context) error {
+	return r.await(ctx, func(s state.Snapshot) (bool, error) {
+		stack := s.Stack(r.stack)
+		if r.existed && (stack == nil || stack.GetRemoving()) {
+			return false, refusal.Errorf(refusal.Changed, "stack %s was removed during its restore", r.stack)
+		}
+		if problem := stack.GetRestore().GetProblem(); problem != "" {
+			return false, refusal.NotPossible("the restore is incomplete, so the tasks stay stopped: %s; %s",
+				problem, condition.RestoreRemedy(r.stack))
+		}
+		return stack.GetRestore().GetId() != r.id, nil
+	})
+}
