@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/trust/caller"
 	"github.com/cuemby/warren/internal/trust/pki"
@@ -11,24 +13,20 @@ import (
 )
 
 // CheckBackupSource returns an error if the caller may not let the leader use a target with these
-// secrets. The rules are those for writing the settings to the schedule with this name, or to a new one.
+// secrets. The rules are those for a new schedule, unless the named schedule has the same settings.
 func CheckBackupSource(ctx context.Context, s state.Snapshot, schedule string, to *warrenv1.ScheduledBackup) error {
 	who := caller.From(ctx)
 	if pki.IsStackUser(who.Role) {
 		return StackUserOf(s, who).refuse("and only the backups of its schedules: ask an operator of the whole cluster to use --from")
 	}
-	if !isLimited(who.Role) {
+	if !isLimited(who.Role) || proto.Equal(to, s.Schedule(schedule).GetSpec().GetStackBackup().GetBackup()) {
 		return nil
 	}
-	before := s.Schedule(schedule)
 	after := &warrenv1.Schedule{Spec: &warrenv1.ScheduleSpec{
 		Action: &warrenv1.ScheduleSpec_StackBackup{StackBackup: &warrenv1.ScheduledStackBackup{Backup: to}},
 	}}
-	if before.GetSpec().GetClusterBackup() != nil { // which the caller may not change
-		before = nil
-	}
-	return cmp.Or(checkSettingSecrets(s, s, state.Change{Before: before, After: after}),
-		operatorOf(s, who).checkBackupSecrets(before.GetSpec(), after.GetSpec()))
+	return cmp.Or(checkSettingSecrets(s, s, state.Change{After: after}),
+		operatorOf(s, who).checkBackupSecrets(nil, after.GetSpec()))
 }
 
 // CheckSavedVolume returns an error if the caller may not read a volume in the backup of a stack.
