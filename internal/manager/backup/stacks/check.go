@@ -66,8 +66,8 @@ func checkPart(s state.Snapshot, p stackdata.Part) error {
 	switch node := s.Node(p.NodeID); {
 	case node == nil:
 		return fmt.Errorf("no node can read %s now", p)
-	case node.GetStatus().GetState() != warrenv1.NodeState_NODE_STATE_READY:
-		return fmt.Errorf("%s is on node %s, which is %s", p, p.GetNode(), texts.Enum(node.GetStatus().GetState()))
+	case stackdata.IsLost(s, p.NodeID): // a few late heartbeats must not end a long upload
+		return fmt.Errorf("%s is on node %s, which is down: bring it back, or restore the stack", p, p.GetNode())
 	case !slices.Contains(node.GetFacts().GetFeatures(), warrenv1.AgentFeature_AGENT_FEATURE_STACK_BACKUPS):
 		return targets.Finalf("%s is on node %s, whose agent is too old for backups of stacks: run `warrenctl cluster upgrade`",
 			p, p.GetNode())

@@ -162,7 +162,8 @@ func TestBackupOfStack(t *testing.T) {
 		}
 	}
 
-	statetest.Put(t, r.o.Store, emptied())
+	late := statetest.Node("n1", capable, func(n *warrenv1.Node) { n.Status.State = warrenv1.NodeState_NODE_STATE_UNKNOWN })
+	statetest.Put(t, r.o.Store, emptied(), late)
 	if result, err := r.BackUp(t.Context(), spec); !strings.Contains(fmt.Sprint(result.Backup.GetWarnings()), first.Backup.GetId()) {
 		t.Errorf("got %v, %v, want a warning that names the backup with the lost data", result, err)
 	}
