@@ -117,6 +117,7 @@ func (f *SourceFlags) source(ctx context.Context, s *command.Session) (*warrenv1
 	from, err := f.locate(ctx, s, "--from", f.From, nil)
 	if err == nil && f.PassphraseSecret == "" {
 		from.Passphrase, err = f.Ask(ctx, s)
+		from.Passphrase = texts.Decode([]byte(from.GetPassphrase())) // an editor may have added a byte order mark
 	}
 	return from, err
 }
@@ -156,6 +157,9 @@ func (f *TargetFlags) credentials(ctx context.Context, s *command.Session) (text
 	parsed, err := specs.ParseS3Credentials(text)
 	if err != nil {
 		return "", failure.AsUsage(err)
+	}
+	if strings.ContainsAny(parsed.AccessKeyID, "\"' \t") || strings.ContainsAny(parsed.SecretAccessKey, " \t") {
+		s.Warn("the S3 credentials contain quotes or spaces: write the keys without quotes, and comments on their own lines")
 	}
 	if parsed.SessionToken != "" {
 		return "aws_access_key_id=" + parsed.AccessKeyID + "\naws_secret_access_key=" + parsed.SecretAccessKey +

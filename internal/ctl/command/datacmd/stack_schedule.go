@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -52,6 +53,11 @@ func (c *StackBackupSave) storeSettings(ctx context.Context, s *command.Session)
 	target, err := c.forSchedule(ctx, s, command.NewPassphraseFlags{PassphraseFlag: c.PassphraseFlag}, c.To, was)
 	if err != nil {
 		return err
+	}
+	// restic removes the spaces around a password in a file, and age reads one line from the terminal.
+	if p := target.GetPassphrase(); p != strings.TrimSpace(p) || strings.ContainsAny(p, "\r\n") || !utf8.ValidString(p) {
+		return failure.Usagef("the passphrase must be one line of UTF-8 text without spaces at its ends, " +
+			"so that you can also give it to restic and age")
 	}
 	before, after := placeOf(was.GetTo(), was.GetS3()), placeOf(target.GetTo(), target.GetS3())
 	moves := old != nil && before != after

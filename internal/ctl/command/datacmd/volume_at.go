@@ -106,6 +106,7 @@ func (c *VolumeRestore) copyFiles(ctx context.Context, s *command.Session, desti
 		return err
 	}
 	s.Err.Printf("Chose %s.", view.ChosenBackup(first.GetBackup(), s.Now()))
+	s.Warn(first.GetBackup().GetWarnings()...)
 	meter := command.NewMeter(s.Err, "copied")
 	defer meter.End()
 	from := &backupReader{stream: stream, part: first.GetData()}
