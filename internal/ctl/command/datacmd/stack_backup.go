@@ -126,7 +126,8 @@ type StackBackupLs struct {
 // Help returns the text below the usage line.
 func (StackBackupLs) Help() string {
 	return "The newest backup comes first. METHOD says how the data was made consistent. " +
-		"Warren never deletes a backup with the note \"kept\". -o wide shows what a backup has left out.\n\n" +
+		"A backup with the note \"kept\" has lost or replaced data, so the flags --keep-… do not apply to it. " +
+		"-o wide shows what a backup has left out.\n\n" +
 		"Example:\n\n    warrenctl stack backup ls shop"
 }
 

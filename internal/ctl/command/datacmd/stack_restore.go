@@ -78,7 +78,8 @@ func (f *RestoreFlags) Restore(
 	if result, err = callRestore(ctx, s, req, quiet, plan.GetWarnings()); err != nil {
 		return nil, err
 	}
-	if result.Backup, result.Parts = plan.GetBackup(), plan.GetParts(); form != "text" {
+	result.Backup, result.Parts = plan.GetBackup(), plan.GetParts()
+	if form != "text" {
 		err = output.Document(s.Out, form, result)
 	} else {
 		err = s.Print("Restored " + what + " to " + view.ChosenBackup(plan.GetBackup(), s.Now()))

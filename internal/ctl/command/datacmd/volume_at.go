@@ -118,7 +118,8 @@ func (c *VolumeRestore) copyFiles(ctx context.Context, s *command.Session, desti
 	if err == nil {
 		_, err = io.Copy(io.Discard, from) // the manager can report a failure after the end of the archive
 	}
-	switch meter.End(); {
+	meter.End()
+	switch {
 	case err != nil && result.Files > 0:
 		return fmt.Errorf("the copy in %s is incomplete: %w", destination, err)
 	case err != nil:
