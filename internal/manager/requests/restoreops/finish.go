@@ -153,7 +153,7 @@ func clearRestore(stack *warrenv1.Stack) { stack.Restore, stack.Removing = nil, 
 
 // abandon undoes a restore, unless it is committed. The tasks then start again with their old data.
 func (f Finisher) abandon(ctx context.Context, name, restoreID string) error {
-	ctx = caller.With(ctx, caller.Caller{Role: warrenv1.Role_ROLE_MANAGER}) // the user may have lost the rights
+	ctx = asManager(ctx)
 	if err := f.removeLoaders(ctx, name, slot.RestorePrefix(restoreID)); err != nil {
 		return err
 	}
@@ -192,6 +192,12 @@ func (f Finisher) abandon(ctx context.Context, name, restoreID string) error {
 	}
 	discarding.Wait()
 	return nil
+}
+
+// asManager returns a context for cleaning up. Operators of stacks may not delete volumes, and the user may
+// have lost all rights in the meantime.
+func asManager(ctx context.Context) context.Context {
+	return caller.With(ctx, caller.Caller{Role: warrenv1.Role_ROLE_MANAGER})
 }
 
 // onlyStaged reports whether no task has begun a copy of its own of a new volume.

@@ -28,7 +28,7 @@ const (
 	// loaderListen limits the wait for the port of its image. The program may use another one.
 	loaderListen = 2 * time.Minute
 	// loaderGrace is the time in which a database can write the loaded data to its disk.
-	loaderGrace = 5 * time.Minute
+	loaderGrace = 2 * time.Minute
 	// killed is the exit code of a program after SIGKILL.
 	killed = 137
 )
@@ -71,7 +71,7 @@ func (r *restore) load(ctx context.Context, part *warrenv1.BackupPart, targets [
 			return err
 		}
 	}
-	return r.removeLoaders(ctx, r.stack, name)
+	return r.removeLoaders(asManager(ctx), r.stack, name)
 }
 
 func (r *restore) startLoader(ctx context.Context, loader *stackops.Saved, rehearsal bool) error {
@@ -140,7 +140,7 @@ func (r *restore) awaitPort(ctx context.Context, task *warrenv1.Task) {
 	}
 }
 
-// stopLoader stops the task of a loader, and fails unless its program has had the time to write its data.
+// stopLoader stops the task of a loader, so that its program writes all data to the disk.
 func (r *restore) stopLoader(ctx context.Context, task *warrenv1.Task, to *target) error {
 	failed := refusal.NotPossible("nothing was changed, because the temporary copy of %s has not stopped cleanly: "+
 		"`warrenctl logs %s` shows its logs", to.part.GetService(), task.GetServiceName())
@@ -160,8 +160,12 @@ func (r *restore) stopLoader(ctx context.Context, task *warrenv1.Task, to *targe
 	return r.await(ctx, func(s state.Snapshot) (bool, error) {
 		status := s.Task(task.GetMeta().GetId()).GetStatus()
 		ended := lifecycle.Ended(status.GetState())
-		if status == nil || ended && (status.GetState() == warrenv1.TaskState_TASK_STATE_FAILED || status.GetExit().GetCode() == killed) {
+		if status == nil || ended && (status.GetState() == warrenv1.TaskState_TASK_STATE_FAILED || status.GetExit().GetOomKilled()) {
 			return false, failed
+		}
+		// This is no failure, because the data of a program that ignores its stop signal could never be restored.
+		if ended && status.GetExit().GetCode() == killed {
+			r.warn("the temporary copy of %s has ignored its stop signal, and was killed: check that its data is complete", to.part.GetService())
 		}
 		return ended, checkTarget(s, to.RestoreTarget)
 	})

@@ -43,6 +43,10 @@ func (r *restore) loader(part *warrenv1.BackupPart, targets []*target) (*stackop
 		}
 	}
 	task := original.GetTask()
+	for _, to := range r.targetsWhere(func(to *target) bool { return to.volume() == nil && !to.replaces }) {
+		// The node gets this path only with the commit.
+		task.Container.Mounts = slices.DeleteFunc(task.Container.Mounts, func(m *warrenv1.Mount) bool { return within(m.GetSource(), to.name) })
+	}
 	isolate(task, volumes)
 	r.copySecrets(loader, name, task.GetContainer())
 	// The restore-command may connect to the service by one of its names.

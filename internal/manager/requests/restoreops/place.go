@@ -3,7 +3,6 @@ package restoreops
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -212,7 +212,6 @@ func (r *restore) fits(s state.Snapshot, group []*target, users []*warrenv1.Serv
 	if err := checkNode(node); err != nil {
 		return err
 	}
-	var lost []*warrenv1.VolumeCopy
 	for _, to := range group {
 		others := r.targetsOf(to.name)
 		switch {
@@ -220,11 +219,10 @@ func (r *restore) fits(s state.Snapshot, group []*target, users []*warrenv1.Serv
 			return fmt.Errorf("%s is mirrored, but the backup has several copies: delete the volume first", to)
 		case slices.ContainsFunc(others, func(other *target) bool { return other.GetNodeId() == nodeID }):
 			return fmt.Errorf("node %s receives another copy: add a node", host)
+		case s.VolumeCopy(to.volume().GetMeta().GetId(), nodeID).GetDeleting():
+			return fmt.Errorf("node %s still deletes an old copy: try again", host)
 		case s.VolumeCopy(to.volume().GetMeta().GetId(), nodeID) != nil:
 			return fmt.Errorf("node %s has another copy: delete it with `warrenctl volume rm --node %[1]s %s`", host, to.name)
-		}
-		if to.present != nil {
-			lost = append(lost, to.present)
 		}
 	}
 	if chosen, _ := requests.FindNode(s, r.req.GetNode()); r.req.GetNode() != "" && chosen == node {
@@ -235,13 +233,38 @@ func (r *restore) fits(s state.Snapshot, group []*target, users []*warrenv1.Serv
 	}
 	for _, user := range users {
 		rules, err := placement.Compile(user.GetPlacement())
-		if err != nil || !rules.ForImage(r.saved.GetRevisions()[user.GetName()].GetImagePlatforms()).Admits(node) ||
-			user.GetTask().GetReservations().GetMemoryBytes() > cmp.Or(node.GetFacts().GetResources().GetMemoryBytes(), math.MaxInt64) {
+		if err != nil || !rules.ForImage(r.saved.GetRevisions()[user.GetName()].GetImagePlatforms()).Admits(node) {
 			return fmt.Errorf("%s may not run on node %s: add --node %[2]s, and change its placement afterwards",
 				cmp.Or(user.GetName(), "a scheduled job"), host)
 		}
 	}
-	return volumeops.CheckRoom(s, lost, node)
+	return r.checkRoom(s, users, node)
+}
+
+// checkRoom returns an error if a node lacks what the users of new data reserve. The scheduler cannot
+// answer this, because the state does not have their specs yet.
+func (r *restore) checkRoom(s state.Snapshot, users []*warrenv1.ServiceSpec, node *warrenv1.Node) error {
+	var cpus, memory int64
+	reserve := func(task *warrenv1.TaskSpec) {
+		cpus, memory = cpus+task.GetReservations().GetNanoCpus(), memory+task.GetReservations().GetMemoryBytes()
+	}
+	for t := range s.TasksByNode(node.GetMeta().GetId()) {
+		if lifecycle.Wanted(t) && named(r.programs, t.GetServiceName()) == nil {
+			reserve(s.Revision(t.GetServiceId(), t.GetRevision()).GetTask())
+		}
+	}
+	for _, program := range r.programs {
+		bound := func(to *target) bool {
+			return to.GetNodeId() == node.GetMeta().GetId() && len(mountsOf(program, to.name)) > 0
+		}
+		if !specs.IsJob(program) && (slices.Contains(users, program) || slices.ContainsFunc(r.targets, bound)) {
+			reserve(program.GetTask())
+		}
+	}
+	if has := node.GetFacts().GetResources(); cpus > has.GetNanoCpus() || memory > has.GetMemoryBytes() {
+		return fmt.Errorf("node %s has no room for the reservations of the tasks: make room, or add --node %[1]s", node.GetFacts().GetHostname())
+	}
+	return nil
 }
 
 // checkNode returns an error if a node cannot take part in a restore now.

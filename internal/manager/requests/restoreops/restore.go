@@ -66,15 +66,15 @@ type restore struct {
 	programs []*warrenv1.ServiceSpec
 	targets  []*target
 	// lost are the copies on nodes that are down which no task uses after the restore.
-	lost     []*warrenv1.VolumeCopy
-	warnings []string
-	result   *warrenv1.RestoreStackResponse
+	lost   []*warrenv1.VolumeCopy
+	result *warrenv1.RestoreStackResponse
 	// existed is false if the stack has no deploy after the commit, and disappears with the restore.
 	existed bool
 
-	mu   sync.Mutex // guards the following fields
-	send func(*warrenv1.RestoreStackResponse) error
-	done map[*warrenv1.BackupPart]int64 // staged bytes
+	mu       sync.Mutex // guards the following fields while nodes stage data
+	warnings []string
+	send     func(*warrenv1.RestoreStackResponse) error
+	done     map[*warrenv1.BackupPart]int64 // staged bytes
 }
 
 // wholeStack reports whether all tasks of the stack stop, and deploys whether its services change, too.
@@ -82,6 +82,8 @@ func (r *restore) wholeStack() bool { return r.req.GetVolume() == "" }
 func (r *restore) deploys() bool    { return r.wholeStack() && !r.req.GetDataOnly() }
 
 func (r *restore) warn(format string, args ...any) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if text := fmt.Sprintf(format, args...); !slices.Contains(r.warnings, text) {
 		r.warnings = append(r.warnings, text)
 	}

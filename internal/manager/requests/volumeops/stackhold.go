@@ -74,11 +74,6 @@ func RestorableCopies(s state.Snapshot, volume *warrenv1.Volume) ([]*warrenv1.Vo
 	return copies, err
 }
 
-// CheckRoom returns an error if a node has no room for the tasks that use the copies now.
-func CheckRoom(s state.Snapshot, copies []*warrenv1.VolumeCopy, node *warrenv1.Node) error {
-	return checkRoom(s, copies, node)
-}
-
 // Discard deletes a volume that a restore has created, with its data.
 func Discard(s state.Snapshot, t *state.Transaction, volume *warrenv1.Volume) error {
 	if err := mirroring.Delete(s, t, volume); err != nil {
