@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strconv"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -12,6 +13,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/stackops"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -54,6 +56,7 @@ func (r *restore) check(ctx context.Context) (*warrenv1.RestoreStackResponse, er
 		slices.ContainsFunc(r.targets, func(to *target) bool { return to.replaces })
 	for part, targets := range r.parts() {
 		r.warnOfEmptyStart(part)
+		r.warnOfSlots(s, targets[0])
 		part = proto.CloneOf(part)
 		part.Node = s.Hostname(targets[0].GetNodeId())
 		first.Parts = append(first.Parts, part)
@@ -119,6 +122,23 @@ func (r *restore) warnOfEmptyStart(part *warrenv1.BackupPart) {
 			r.warn("volume %s began empty before this backup: the last backup of its earlier data is %s, which --backup chooses",
 				strings.Join(stackdata.Names(part), ", "), earlier.GetId())
 			return
+		}
+	}
+}
+
+// warnOfSlots warns of data for a slot that its service will not have. A scale-down can leave gaps between
+// the numbers of slots, but a new service counts from 1.
+func (r *restore) warnOfSlots(s state.Snapshot, to *target) {
+	for _, name := range to.part.GetSlots() {
+		service, rest, _ := strings.Cut(name, ".")
+		number, _ := strconv.ParseUint(rest, 10, 32)
+		spec := named(r.programs, service)
+		separate := len(r.targetsOf(to.name)) > 1 || slices.ContainsFunc(mountsOf(spec, to.name), specs.VolumePerSlot)
+		if spec.GetReplicated() == nil || !separate || uint32(number) <= specs.Replicas(spec) {
+			continue
+		}
+		if now := slot.At(s, s.ServiceByName(service).GetMeta().GetId(), slot.Key{Number: uint32(number)}); !now.InUse() {
+			r.warn("%s has data of task %s, which will not run: if you need this data, run `warrenctl service scale %s=%d`", to, name, service, number)
 		}
 	}
 }

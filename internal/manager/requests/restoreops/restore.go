@@ -173,7 +173,8 @@ func (r *restore) backUp(ctx context.Context) (string, error) {
 		return "", err
 	}
 	undo, err := r.Runner.BeforeRestore(ctx, schedule, func(p stackdata.Part) bool {
-		return slices.ContainsFunc(r.targets, func(to *target) bool { return to.replaces && to.isIn(s, p.BackupPart) })
+		// A copy may have got its first data since the start of the restore.
+		return slices.ContainsFunc(r.targets, func(to *target) bool { return to.present.GetNodeId() == p.NodeID && to.isIn(s, p.BackupPart) })
 	}, r.report)
 	for _, to := range r.targets {
 		saved := slices.ContainsFunc(undo.GetParts(), func(p *warrenv1.BackupPart) bool { return to.isIn(s, p) })

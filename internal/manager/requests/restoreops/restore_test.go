@@ -291,11 +291,12 @@ func TestRestoreIntoEmptyCluster(t *testing.T) {
 	}
 	newCluster(t, "x").refused(b, from(), "add a node")
 	c := newCluster(t, "x", "y")
+	b.record.Parts[0].Slots = append(b.record.Parts[0].Slots, "shop_db.3")
 	c.on("stage", fail)
 	c.refused(b, from(), "the disk is broken")
 	c.await("an empty cluster", func(s state.Snapshot) bool { return s.Stack("shop") == nil && s.VolumeByName("shop_data") == nil })
 	c.on("", nil)
-	res := c.restore(b, from(), "schedule nightly is paused")
+	res := c.restore(b, from(), "schedule nightly is paused", "scale shop_db=3")
 	starts := c.settle()
 	for _, start := range starts {
 		contains(t, start, "of-"+strings.Fields(start)[0])
