@@ -75,8 +75,11 @@ func (r remote) open(ctx context.Context, name string, offset, length int64) (Pa
 // explain does not wrap the error of the call, whose code would become that of the user's call.
 func (r remote) explain(err error) error {
 	cause := errors.New(err.Error())
-	if connect.CodeOf(err) == connect.CodeNotFound {
+	switch connect.CodeOf(err) {
+	case connect.CodeNotFound:
 		cause = ErrMissing
+	case connect.CodeUnavailable, connect.CodeDeadlineExceeded:
+		return fmt.Errorf("manager %s does not answer: bring it back to use the backups in its folder %s", r.manager, r.path)
 	}
 	return fmt.Errorf("read %s on manager %s: %w", r.path, r.manager, cause)
 }
