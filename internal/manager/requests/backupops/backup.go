@@ -25,7 +25,7 @@ func (h *Handler) PlanStackBackup(ctx context.Context, req *warrenv1.PlanStackBa
 	if _, err := stackops.FindStack(h.Store.Snapshot(), req.GetStack()); err != nil {
 		return nil, err
 	}
-	return h.Runner.Plan(ctx, req.GetStack()), nil
+	return forCaller(ctx, h.Runner.Plan(ctx, req.GetStack())), nil
 }
 
 // BackUpStack implements warrenv1connect.BackupServiceHandler. It follows the first run that starts after
@@ -59,7 +59,7 @@ func (h *Handler) BackUpStack(ctx context.Context, req *warrenv1.BackUpStackRequ
 				return refusal.Errorf(refusal.Away, "another leader has completed backup %s: see `warrenctl stack backup ls %s`",
 					run.GetBackupId(), req.GetStack())
 			}
-			return stream.Send(&warrenv1.BackUpStackResponse{Backup: status.Last})
+			return stream.Send(&warrenv1.BackUpStackResponse{Backup: forCaller(ctx, status.Last)})
 		default:
 			return refusal.NotPossible("the backup of stack %s has failed: %s", req.GetStack(), run.GetMessage())
 		}

@@ -49,7 +49,7 @@ func (h *Handler) CopyFromBackup(ctx context.Context, req *warrenv1.CopyFromBack
 		return err
 	}
 	b.Record.Warnings = append(b.Record.Warnings, b.Warnings...)
-	if err := stream.Send(&warrenv1.CopyFromBackupResponse{Backup: b.Record}); err != nil {
+	if err := stream.Send(&warrenv1.CopyFromBackupResponse{Backup: forCaller(ctx, b.Record)}); err != nil {
 		return err
 	}
 	send := func(data []byte) error { return stream.Send(&warrenv1.CopyFromBackupResponse{Data: data}) }

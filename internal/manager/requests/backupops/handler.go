@@ -39,5 +39,9 @@ func (h *Handler) ListStackBackups(ctx context.Context, req *warrenv1.ListStackB
 	if err := admission.CheckFormatFor(h.Store.Snapshot(), req); err != nil {
 		return nil, err
 	}
-	return h.Sets.List(ctx, req)
+	page, err := h.Sets.List(ctx, req)
+	for i, b := range page.GetBackups() {
+		page.Backups[i] = forCaller(ctx, b)
+	}
+	return page, err
 }

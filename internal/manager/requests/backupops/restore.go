@@ -25,5 +25,9 @@ func (h *Handler) RestoreStack(ctx context.Context, req *warrenv1.RestoreStackRe
 		Serve: func(ctx context.Context, to *relay.Stream, repository *warrenv1.RepositoryAccess) restoreops.Reports {
 			return b.Serve(ctx, to, repository)
 		},
-	}, stream.Send)
+	}, func(m *warrenv1.RestoreStackResponse) error {
+		m = forCaller(ctx, m)
+		m.Backup = forCaller(ctx, m.GetBackup())
+		return stream.Send(m)
+	})
 }
