@@ -77,6 +77,7 @@ for-stories: setup host-packages bin/gotestsum
 	@flock . go test -c -vet=off -o build/e2e.test ./test/e2e
 for-servers: images bin/pebble
 	@$(SUDO) ./test/image/dockercli.sh
+	@go -C internal/manager/backup/scheduled/testdata/s3server tool -n s3server >/dev/null
 for-examples: setup
 	@$(SUDO) ./test/image/examples.sh
 for-upgrades: next-release

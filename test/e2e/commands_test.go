@@ -32,6 +32,7 @@ import (
 //	                       manager, whose cluster is initialised with the flags; wait until all
 //	                       nodes are ready and can reach each other on the overlay
 //	join M...              boot machines that run an agent of that cluster
+//	btrfs M                like join, for a machine whose /var/lib/warren is on btrfs
 //	managers M...          start a manager on each of these booted machines, one after the other,
 //	                       and join it to the cluster
 //	leader                 wait until a manager is the leader and reaches another one; $LEADER and
@@ -90,6 +91,12 @@ import (
 //	                       make the registry require this user name and password
 //	layered TAG...         put images $HELLO:TAG into the registry: version 2, each with a new layer
 //	downloads hold|release make the registry delay all downloads of layers, or continue them
+//	s3 for M...            run an S3 server with the bucket "backups"; $S3 becomes its endpoint, and
+//	                       $BUCKET its folder on this computer. The machines get its keys in
+//	                       /root/s3, and a passphrase in /root/phrase
+//	s3 hold|refuse RE      delay or refuse the requests whose "METHOD PATH" matches, until "s3 release"
+//	s3 reached             wait until such a request has arrived
+//	remember NAME RE       set $NAME to the first group of the expression in stdout or stderr
 //	ingress M...           start warren-ingress on these booted machines; $MANAGES becomes the name
 //	                       of the machine among them that manages the certificates, and $OTHER that
 //	                       of another one
@@ -118,6 +125,9 @@ import (
 var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"cluster":   tell(startCluster),
 	"join":      tell(joinCluster),
+	"btrfs":     tell(joinOnBtrfs),
+	"s3":        tell(useS3),
+	"remember":  remember,
 	"managers":  tell(startManagers),
 	"leader":    findLeader,
 	"machines":  tell(func(s *story, args []string) error { _, err := s.lab.BootAll(s.ctx, args...); return err }),
@@ -173,7 +183,24 @@ func tell(do func(*story, []string) error) func(*testscript.TestScript, bool, []
 		ts.Setenv("APPS", s.lab.Registry()+"/apps:1")
 		ts.Setenv("ACME", s.acme)
 		ts.Setenv("PROVIDER", s.provider)
+		if s.s3 != nil {
+			ts.Setenv("S3", s.s3.endpoint)
+			ts.Setenv("BUCKET", s.lab.Bucket())
+		}
 	}
+}
+
+func remember(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 2 {
+		ts.Fatalf("%v", errUsage)
+	}
+	wanted, err := regexp.Compile("(?m)" + args[1])
+	ts.Check(err)
+	match := wanted.FindStringSubmatch(ts.ReadFile("stdout") + ts.ReadFile("stderr"))
+	if len(match) < 2 {
+		ts.Fatalf("no match for %#q", args[1])
+	}
+	ts.Setenv(args[0], match[1])
 }
 
 func pushPostgres(s *story, args []string) error {
@@ -254,6 +281,18 @@ func joinCluster(s *story, names []string) error {
 		return err
 	}
 	return cluster.StartAgents(s.ctx, s.lab.Registry(), all[0], machines...)
+}
+
+func joinOnBtrfs(s *story, names []string) error {
+	all := s.lab.Machines()
+	if len(names) != 1 || len(all) == 0 {
+		return errUsage
+	}
+	m, err := s.lab.BootOnBtrfs(s.ctx, names[0])
+	if err != nil {
+		return err
+	}
+	return cluster.StartAgents(s.ctx, s.lab.Registry(), all[0], m)
 }
 
 func startManagers(s *story, names []string) error {

@@ -36,6 +36,7 @@ type story struct {
 	images     versions
 	background map[string]*background
 	arp        *arpWatch
+	s3         *s3Gate
 	page       *page  // nil until a script opens one
 	acme       string // the URL of the ACME directory, if there is a CA
 	provider   string // the URL of the identity provider, if there is one

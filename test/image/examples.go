@@ -28,7 +28,7 @@ var standIns = map[string]v1.Config{
 		WorkingDir:   "/var/www/html",
 	},
 	"postgres:17": {
-		Entrypoint:   []string{"start-postgres"},
+		Entrypoint:   []string{"docker-entrypoint.sh"},
 		Cmd:          []string{"postgres"},
 		Env:          []string{"PGDATA=/var/lib/postgresql/data"},
 		ExposedPorts: map[string]struct{}{"5432/tcp": {}},

@@ -57,7 +57,7 @@ fi
 
 # Copy the programs with their libraries.
 cd "$work/root"
-programs=(usr/lib/postgresql/15/bin/{initdb,postgres,psql,pg_isready,pg_dump,pg_restore}
+programs=(usr/lib/postgresql/15/bin/{initdb,postgres,psql,pg_isready,pg_dump,pg_restore,pg_basebackup}
 	usr/sbin/{nginx,php-fpm8.2} usr/bin/{busybox,locale,setpriv})
 needed=$(chroot . ldd "${programs[@]/#//}")
 if grep 'not found' <<<"$needed" >&2; then
@@ -73,7 +73,7 @@ cd "$work/image"
 mkdir -p etc/nginx/conf.d tmp run/postgresql usr/share/nginx/html var/{lib/{nginx,postgresql/data},www/html}
 ln -s ../run var/run
 ln -s usr/bin bin
-ln -s ../lib/postgresql/15/bin/{initdb,postgres,psql,pg_isready,pg_dump,pg_restore} usr/bin/
+ln -s ../lib/postgresql/15/bin/{initdb,postgres,psql,pg_isready,pg_dump,pg_restore,pg_basebackup} usr/bin/
 for applet in $(chroot . /usr/bin/busybox --list); do [ -e "usr/bin/$applet" ] || ln -s busybox "usr/bin/$applet"; done
 for user in root:0 www-data:33 nginx:101 postgres:999; do
 	echo "${user%:*}:x:${user#*:}:${user#*:}::/:/bin/sh" >>etc/passwd
@@ -98,7 +98,7 @@ listen = 9000
 pm = static
 pm.max_children = 1
 CONFIG
-cat >usr/bin/start-postgres <<'START'
+cat >usr/bin/docker-entrypoint.sh <<'START'
 #!/bin/sh
 # Like the entrypoint of the public image: other commands run as root, the server runs as postgres,
 # and clients on the network need the password.
@@ -116,7 +116,7 @@ fi
 }
 exec "$@" -c listen_addresses='*'
 START
-chmod 755 usr/bin/start-postgres
+chmod 755 usr/bin/docker-entrypoint.sh
 chmod 1777 tmp
 tar --sort=name --mtime=@0 --numeric-owner -cf "$work/layer.tar" .
 mv "$work/layer.tar" "$layer"

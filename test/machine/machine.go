@@ -226,7 +226,7 @@ func (m *Machine) nspawn(network string) []string {
 		"--resolv-conf=off", "--timezone=off", "--link-journal=no",
 		// By default, systemd-nspawn forbids some things that root can do on a real machine. Allow
 		// them.
-		"--capability=all", "--system-call-filter=add_key keyctl bpf",
+		"--capability=all", "--system-call-filter=add_key keyctl bpf fanotify_init fanotify_mark",
 	}
 	if _, err := os.Stat("/dev/net/tun"); err == nil {
 		args = append(args, "--bind=/dev/net/tun")

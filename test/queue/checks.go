@@ -113,7 +113,7 @@ var scriptFolders = map[string]struct {
 
 var (
 	testFunction = regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\)`)
-	usesServers  = regexp.MustCompile(`(?m)^(postgres|apps|acme|docker|drill)\b`)
+	usesServers  = regexp.MustCompile(`(?m)^(postgres|apps|acme|docker|drill|s3)\b`)
 	usesLast     = regexp.MustCompile(`(?m)^repository --released last `)
 	usesOlder    = regexp.MustCompile(`(?m)^repository --released \d`)
 	coversLine   = regexp.MustCompile(`(?m)^(?:#|//) covers: (.*)$`)
@@ -177,6 +177,8 @@ func storiesIn(files tree, file string) (checks []*check) {
 				c.needs = append(c.needs, "for-upgrades")
 			case c.name == "scripts/examples":
 				c.needs = append(c.needs, "for-examples")
+			case c.name == "scripts/examples-wal":
+				c.needs = append(c.needs, "for-examples", "for-servers")
 			case strings.HasPrefix(name, "tools-"):
 				c.needs = append(c.needs, "tools-image")
 			case usesServers.MatchString(files[script]):
