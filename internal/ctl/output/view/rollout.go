@@ -193,7 +193,7 @@ func (p *page) rollout(s *warrenv1.Service, now time.Time) {
 			}
 			p.say("Paused", "yes"+by+", until `warrenctl service resume`")
 		}
-		if r == nil {
+		if r.GetFrom() == 0 { // also after a restore, which has no old revision
 			return
 		}
 		what := "update"

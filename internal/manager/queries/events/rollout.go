@@ -3,6 +3,7 @@ package events
 import (
 	"google.golang.org/protobuf/proto"
 
+	"github.com/cuemby/warren/internal/manager/rules/changes"
 	"github.com/cuemby/warren/internal/model/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -11,6 +12,11 @@ import (
 func returned(before, s *warrenv1.Service) bool {
 	r := s.GetRollout()
 	return r.GetRollback() && r.GetTo() == s.GetRevision() && s.GetRevision() != before.GetRevision() && isNewRollout(before.GetRollout(), r)
+}
+
+// restored reports whether the restore of a backup has given a service its revision, without a rollout.
+func restored(before, s *warrenv1.Service) bool {
+	return s.GetRevision() != before.GetRevision() && changes.List(s.GetChanges()).Current().GetCause() == changes.Restored
 }
 
 // isNewRollout reports whether r is a new rollout. It returns false if r is a later state of the
@@ -24,6 +30,9 @@ func isNewRollout(was, r *warrenv1.Rollout) bool {
 func (w *recorder) rollout(add func(action, format string, args ...any), before, s *warrenv1.Service) {
 	was, r := before.GetRollout(), s.GetRollout()
 	w.by = ""
+	if restored(before, s) {
+		return
+	}
 	if isNewRollout(was, r) {
 		was = nil
 		if r.GetRollback() {

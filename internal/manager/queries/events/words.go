@@ -357,6 +357,9 @@ func (w *recorder) service(before, s *warrenv1.Service, removed bool) {
 		add("created", "created: %s, %s", s.GetSpec().GetTask().GetContainer().GetImage(), size(s))
 	case s.GetRemoving() && !before.GetRemoving():
 		add("removing", "is being removed")
+	case restored(before, s):
+		w.by = cmp.Or(w.by, s.GetWrittenBy())
+		add("updated", "restored from a backup, as revision %d", s.GetRevision())
 	case returned(before, s): // the function rollout adds the event
 	case s.GetRevision() != before.GetRevision() && s.GetRevision() <= max(before.GetLastRevision(), before.GetRevision()):
 		add("updated", "updated, back to revision %d", s.GetRevision())

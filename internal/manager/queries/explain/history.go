@@ -261,7 +261,7 @@ func (h *history) addSpec(service *warrenv1.Service) {
 		h.add(r.GetMeta().GetCreatedAt(), object, name, r.GetWrittenBy(), "service %s was given revision %d: %s", name, r.GetNumber(), r.GetTask().GetContainer().GetImage())
 	}
 	r := service.GetRollout()
-	if r == nil || h.hasRollout(id, r.GetStartedAt().AsTime()) {
+	if r.GetFrom() == 0 || h.hasRollout(id, r.GetStartedAt().AsTime()) { // a restore has no old revision
 		return
 	}
 	h.add(r.GetStartedAt(), object, name, "", "service %s is rolled out from revision %d to %d", name, r.GetFrom(), r.GetTo())

@@ -175,7 +175,9 @@ func (r *restore) backUp(ctx context.Context) (string, error) {
 	undo, err := r.Runner.BeforeRestore(ctx, schedule, func(p stackdata.Part) bool {
 		// A copy may have got its first data since the start of the restore.
 		return slices.ContainsFunc(r.targets, func(to *target) bool { return to.present.GetNodeId() == p.NodeID && to.isIn(s, p.BackupPart) })
-	}, r.report)
+	}, func(p *warrenv1.BackupProgress) {
+		r.report(&warrenv1.BackupProgress{Activity: "backing up the present data", DoneBytes: p.GetDoneBytes(), TotalBytes: p.GetTotalBytes()})
+	})
 	for _, to := range r.targets {
 		saved := slices.ContainsFunc(undo.GetParts(), func(p *warrenv1.BackupPart) bool { return to.isIn(s, p) })
 		if err == nil && to.replaces && !saved {
