@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -135,10 +136,29 @@ func (s *search) choose(choice *warrenv1.BackupChoice, now time.Time) (found, er
 		s.warnings = append(s.warnings, "backup "+regular[0].GetId()+" is dated in the future, and was skipped: check the managers' clocks")
 	}
 	for _, b := range regular {
-		if !b.GetAt().AsTime().After(limit) {
-			return b, nil
+		if b.GetAt().AsTime().After(limit) {
+			continue
 		}
+		if better := s.missing(b.GetAt().AsTime(), limit); better != "" && unread != "" && choice.GetFrom() == nil {
+			return found{}, refusal.NotPossible("backup %s cannot be read now (%s); to use the older backup of %s, choose it with --backup %s",
+				better, strings.Join(s.warnings, "; "), texts.Time(b.GetAt().AsTime()), b.GetId())
+		}
+		return b, nil
 	}
 	return found{}, refusal.NotFound("stack %s has no backup of %s or earlier: choose a time from %s to %s%s", s.stack, texts.Time(limit),
 		texts.Time(regular[len(regular)-1].GetAt().AsTime()), texts.Time(regular[0].GetAt().AsTime()), unread)
+}
+
+// missing returns the id of a backup in a period that a schedule remembers, but that was not found.
+func (s *search) missing(after, until time.Time) string {
+	for schedule := range s.store.o.Store.Snapshot().Schedules() {
+		for _, run := range schedule.GetRuns() {
+			id, at := run.GetBackupId(), run.GetStartedAt().AsTime()
+			if schedule.GetSpec().GetStackBackup().GetStack() == s.stack && id != "" && at.After(after) && !at.After(until) &&
+				!slices.ContainsFunc(s.backups, func(b found) bool { return b.GetId() == id }) {
+				return id
+			}
+		}
+	}
+	return ""
 }

@@ -12,8 +12,10 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -170,4 +172,18 @@ func TestBlobsAreVerifiedAndShared(t *testing.T) {
 	if !bytes.Equal(must(io.ReadAll(must(b.Blob(t.Context(), digest)))), data) {
 		t.Error("the blob has changed")
 	}
+}
+
+func TestOlderBackupDoesNotReplaceUnreadableOneUnasked(t *testing.T) {
+	f := newFixture(t, "a", keepingAll(schedule("x", t.TempDir())))
+	old, _ := f.save(time.Now().Add(-time.Hour), "old")
+	b, _ := f.save(time.Now(), "new")
+	stored := proto.CloneOf(f.o.Store.Snapshot().Schedule("x"))
+	stored.Runs = []*warrenv1.ScheduleRun{{BackupId: b.GetId(), StartedAt: b.GetAt()}}
+	statetest.Put(t, f.o.Store, stored)
+	writeFile(b.GetLocation()+"/backups/"+b.GetId()+suffix, "damaged")
+	_, err := f.content(nil)
+	wantError(t, err, "--backup "+old.GetId())
+	must(f.content(&warrenv1.BackupChoice{Id: old.GetId()}))
+	must(f.content(&warrenv1.BackupChoice{At: old.GetAt()}))
 }
