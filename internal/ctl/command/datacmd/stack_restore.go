@@ -110,7 +110,7 @@ func (f *RestoreFlags) showPlan(s *command.Session, plan *warrenv1.RestoreStackR
 	})
 	for _, table := range []*output.Table{view.BackupParts(plan.GetParts()), view.StackPlan(changes)} {
 		if len(table.Rows) > 0 {
-			err = errors.Join(err, output.ListFlags{}.List(on, table))
+			err = errors.Join(err, output.ListFlags{}.List(on, table), on.Println(""))
 		}
 	}
 	if plan.GetReplaces() {
