@@ -42,6 +42,7 @@ var actions = []action{
 	{"move-volume", placement, nodes, moveVolume},
 	{"deploy-folders", placement, nodes, deployFolders},
 	{"backup", placement, nil, backUp},
+	{"stack-backup", placement, nil, backUpStack},
 
 	{"reboot", machines, nodes, inject(reboot)},
 	{"power-cut", machines, nodes, inject(powerCut)},
@@ -57,6 +58,7 @@ var actions = []action{
 	{"all-disks-full", everything, nil, fillAllManagers},
 	{"orderly-reboot", everything, nil, rebootDatabase},
 	{"lost-database", everything, nil, loseDatabase},
+	{"restore-by-time", everything, nil, restoreByTime},
 	{"disturb-migration", everything, nodes, disturbMigration},
 	{"backup-quorum", everything, managers, backUpQuorum},
 	{"cable-bound", everything, nodes, cutBoundTasks},

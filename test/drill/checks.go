@@ -44,15 +44,24 @@ func allViolations(t *timeline) (found []violation) {
 	return found
 }
 
-// checkWrites checks that no confirmed write is lost.
+// checkWrites checks that no confirmed write is lost, and that a restore undoes the later writes.
 func checkWrites(t *timeline, report reporter) {
 	for _, store := range slices.Sorted(maps.Keys(t.stored)) {
 		lost := filter(t.requests, func(r request) bool {
-			abandoned := store == db && slices.ContainsFunc(t.abandoned, r.overlaps)
+			abandoned := store == db && slices.ContainsFunc(t.abandoned, r.overlaps) ||
+				slices.ContainsFunc(t.rewinds, func(w rewind) bool { return w.overlaps(r.span) })
 			return r.store == store && r.failed == "" && !t.stored[store][r.number] && !abandoned
 		})
 		if len(lost) > 0 {
 			report(lost[0].to, "%s has lost %d confirmed writes; the first is number %d", store, len(lost), lost[0].number)
+		}
+		for _, w := range t.rewinds {
+			kept := filter(t.requests, func(r request) bool {
+				return r.store == store && t.stored[store][r.number] && w.backupEnded < r.from && r.to < w.to
+			})
+			if len(kept) > 0 {
+				report(w.to, "%s has kept %d writes that are later than the restored backup", store, len(kept))
+			}
 		}
 	}
 }
@@ -82,7 +91,7 @@ func (t *timeline) effect(s span) span { return span{s.from, t.recovery(s.from)}
 func (t *timeline) excused(r request) bool {
 	return slices.ContainsFunc(t.faults, func(f fault) bool { return !f.harmless && t.effect(f.span).overlaps(r.span) }) ||
 		slices.ContainsFunc(t.commands, func(c command) bool {
-			return c.interrupts == r.failed && span{c.announced(), t.recovery(c.from)}.overlaps(r.span) || c.brokeConnection(r)
+			return c.stops(r.failed) && span{c.announced(), t.recovery(c.from)}.overlaps(r.span) || c.brokeConnection(r)
 		})
 }
 

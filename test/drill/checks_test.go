@@ -59,6 +59,16 @@ func announce(t *timeline, at moment) {
 	c.interrupts, c.notice, c.output = db, words("pause"), []line{{11 * second, "updating"}, {at, "shop_db will pause"}}
 }
 
+// restoreLosing adds a restore of a backup from 50 s, whose tasks stop at 60 s. It loses these writes.
+func restoreLosing(first, last int) func(*timeline) {
+	return func(t *timeline) {
+		t.rewinds = []rewind{{span{50 * second, 60 * second}, 52 * second}}
+		for n := first; n <= last; n++ {
+			t.stored[db][n] = false
+		}
+	}
+}
+
 func TestChecks(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*timeline)
@@ -66,6 +76,11 @@ func TestChecks(t *testing.T) {
 		text   string
 	}{
 		"unchanged": {func(*timeline) {}, 0, ""},
+
+		"restore by time":                 {restoreLosing(51, 59), 0, ""},
+		"restore loses an earlier write":  {restoreLosing(49, 59), 1, "has lost 1"},
+		"write after the restore is lost": {restoreLosing(51, 61), 1, "has lost 1"},
+		"restore takes a later backup":    {restoreLosing(55, 59), 1, "has kept 2"},
 
 		"result is rewritten": {func(t *timeline) {
 			t.changes = append(t.changes, change{at: 300 * second, number: 1, result: "failed"}, change{at: 300 * second, number: 1, result: succeeded})

@@ -89,6 +89,10 @@ func conflict(a, b step) bool {
 	if a.uses == everything || b.uses == everything {
 		return true
 	}
+	// A backup that fails deletes its local copy, after which the disk is no longer full.
+	if both := a.name + " " + b.name; strings.Contains(both, "stack-backup") && words("disk-full|no-inodes").MatchString(both) {
+		return true
+	}
 	if a.uses == machines && b.uses == machines {
 		return (a.machine == worker) == (b.machine == worker)
 	}

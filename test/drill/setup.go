@@ -30,6 +30,8 @@ const (
 	db          = stackPrefix + "db"
 	etcd        = stackPrefix + "etcd"
 	dbVolume    = stackPrefix + "data"
+	// wholeStack stands for all services in intent.interrupts.
+	wholeStack = stackPrefix + "*"
 )
 
 // The machines. Each node runs warren-ingress. Each manager's machine runs a member of etcd, and the
@@ -49,6 +51,7 @@ func (d *drill) setUp(ctx context.Context) error {
 	both, starting := errgroup.WithContext(ctx)
 	both.Go(func() error { return d.createCluster(starting) })
 	both.Go(func() error { return d.pushImages(starting) })
+	both.Go(func() error { return d.lab.StartS3(starting, ".") })
 	if err := both.Wait(); err != nil {
 		return err
 	}
@@ -78,7 +81,7 @@ func (d *drill) setUp(ctx context.Context) error {
 			"volume", "backup", dbVolume, "--schedule", "@every 2m", "--to", "/var/lib/warren/backups", "--keep", "2",
 			"--passphrase-file", "phrase",
 		})
-	if err != nil {
+	if err := errors.Join(err, d.prepareStackBackups(ctx)); err != nil {
 		return err
 	}
 	return cluster.Await(ctx, "the route", func(ctx context.Context) error {

@@ -39,6 +39,7 @@ type timeline struct {
 	// abandoned contains the spans from a backup of the database to the loss of its machine. A restore
 	// of this backup gives up the writes of this time.
 	abandoned []span
+	rewinds   []rewind
 	// stored contains the numbers that were read back at the end, by the service that stores them.
 	stored map[string]map[int]bool
 	// The resources in use before the first round, and after the last one.
@@ -51,6 +52,13 @@ func (t *timeline) recovery(m moment) moment {
 		return t.recoveries[i]
 	}
 	return never
+}
+
+// rewind is a restore of the whole stack. It may lose the writes of its span, which reaches from the
+// moment of the backup until the tasks had stopped. It must lose those that began after the backup's end.
+type rewind struct {
+	span
+	backupEnded moment
 }
 
 // request is one request of a client.
@@ -104,6 +112,11 @@ type intent struct {
 	notice     *regexp.Regexp
 	// cause matches the reason that Warren must give for this service.
 	cause *regexp.Regexp
+}
+
+// stops reports whether the command may interrupt a service.
+func (i intent) stops(service string) bool {
+	return i.interrupts == service || i.interrupts == wholeStack
 }
 
 // announced returns when the command has said that it interrupts a service.

@@ -174,7 +174,7 @@ func (t *timeline) justified(a alert) bool {
 	for _, c := range t.commands {
 		switch {
 		case a.Object == "node":
-		case a.Object == "schedule" && c.interrupts == db && within(c.span, resultTime),
+		case a.Object == "schedule" && c.stops(db) && within(c.span, resultTime),
 			a.Object != "schedule" && c.exit != 0 && within(c.span, resultTime):
 			return true
 		}
