@@ -81,6 +81,13 @@ var benchmarks = []benchmark{
 	{"volume_start", measureVolumeStart},
 	{"volume_backup", measureVolumeBackup},
 	{"volume_move", measureVolumeMove},
+	{"stack_backup_files", onBackupLab("files", measureStackBackup)},
+	{"stack_backup_copy", onBackupLab("copy", measureStackBackup)},
+	{"stack_backup_snapshot", onBackupLab("snapshot", measureStackBackup)},
+	{"stack_backup_small", onBackupLab("copy", measureSmallFiles)},
+	{"stack_backup_holes", onBackupLab("copy", measureHoles)},
+	{"stack_databases_copy", onBackupLab("copy", measureDatabaseBackups)},
+	{"stack_databases_snapshot", onBackupLab("snapshot", measureDatabaseBackups)},
 	{"mirror_goals", onGuests(measureMirror)},
 	{"mirror_takeovers", onGuests(measureTakeovers)},
 	{"swarm_leader_loss", measureSwarmLeaderLoss},
@@ -111,6 +118,8 @@ type bench struct {
 
 	// takeovers is how many takeovers measureTakeovers causes.
 	takeovers int
+	// scale multiplies the amount of data, or the number of backups, in the benchmarks of stack backups.
+	scale float64
 
 	swarmRoot string // root of Swarm's machines; empty if Swarm is not measured
 	swarm     *swarm // created at first use
@@ -138,6 +147,7 @@ func run() (err error) {
 	load := flag.Duration("load", 15*time.Second, "how long false_alarms, elections and each run of failed_requests last")
 	busy := flag.Int("busy", 16, "busy processes for each processor during elections; 0 if the machine is already overloaded")
 	takeovers := flag.Int("takeovers", 200, "number of takeovers in mirror_takeovers")
+	scale := flag.Float64("scale", 1, "factor for the data of stack_backup_* (10 GB), and the backups of stack_databases_* (100)")
 	swarmRoot := flag.String("swarm", "", "measure Docker Swarm as well, on machines with this root file system (swarmroot.sh)")
 	other := flag.String("compare", "", "compare with the commit in this folder (compare.sh)")
 	flag.Parse()
@@ -153,7 +163,7 @@ func run() (err error) {
 	}
 	b := &bench{
 		bin: *bin, rounds: max(1, *rounds), load: *load, busy: *busy, takeovers: *takeovers, swarmRoot: *swarmRoot,
-		figures: map[string]float64{},
+		scale: *scale, figures: map[string]float64{},
 	}
 	defer func() { err = errors.Join(err, b.close()) }()
 	for _, m := range benchmarks {
