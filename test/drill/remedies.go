@@ -106,6 +106,8 @@ func harmlessForm(args []string, help string) ([]string, error) {
 	case slices.ContainsFunc(path[:min(2, len(path))], func(word string) bool { return slices.Contains(readingVerbs, word) }),
 		slices.Contains(args, "--dry-run"):
 		return args, nil
+	case slices.Contains(args, "--latest"): // `volume restore` has --dry-run only for the backups of stacks
+		return nil, nil
 	case strings.Contains(help, "  --dry-run "):
 		return slices.Concat(path, []string{"--dry-run"}, args[len(path):]), nil
 	}

@@ -175,6 +175,7 @@ func (t *timeline) justified(a alert) bool {
 		switch {
 		case a.Object == "node":
 		case a.Object == "schedule" && c.stops(db) && within(c.span, resultTime),
+			a.Object == "service" && c.interrupts == wholeStack && within(c.span, deliveryTime),
 			a.Object != "schedule" && c.exit != 0 && within(c.span, resultTime):
 			return true
 		}
