@@ -64,7 +64,8 @@ func TestRemedyOffersRestoreOfStack(t *testing.T) {
 	remedy := func(schedule *warrenv1.Schedule, volume string) string {
 		return condition.New(statetest.New(t, schedule).Snapshot(), statetest.Epoch).RestoreRemedy(statetest.Copy(volume, "n1"))
 	}
-	if got := remedy(backupRuns("cff"), "db"); !strings.HasSuffix(got, "`warrenctl stack restore shop`") {
+	if got := remedy(backupRuns("cff"), "db"); !strings.HasSuffix(got, "`warrenctl stack restore shop`") ||
+		!strings.Contains(got, "all data of the stack") {
 		t.Errorf("got %q", got)
 	}
 	moved := backupRuns("c")

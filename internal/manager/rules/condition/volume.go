@@ -185,6 +185,9 @@ func (s Judge) RestoreRemedy(c *warrenv1.VolumeCopy) string {
 		}
 		return fmt.Sprintf("start manager %s, because only its disk has %s", b.GetManager(), backup)
 	}
+	if b.Stack != "" {
+		backup = "all data of the stack to " + backup
+	}
 	another := func(other *warrenv1.VolumeCopy) bool { return other != c && state.Usable(other) }
 	if slices.ContainsFunc(slices.Collect(s.VolumeCopies(c.GetVolumeId())), another) {
 		flags += " --node " + s.NodeName(c.GetNodeId())
@@ -213,18 +216,22 @@ func (s Judge) withoutNode(t *warrenv1.Task, copies ...*warrenv1.VolumeCopy) str
 		}
 	}
 	several := s.Service(t.GetServiceId()).GetSpec().GetReplicated().GetReplicas() > 1
+	remedies = slices.Compact(remedies) // one restore of a stack is enough
+	ofStack := func(c *warrenv1.VolumeCopy) bool {
+		return stackdata.VolumeBackup(s.Snapshot, c.GetVolumeName(), c).Stack != ""
+	}
 	switch {
-	case len(remedies) > 0:
+	case len(remedies) > 0 && (!several || !slices.ContainsFunc(copies, ofStack)): // else the other members would lose data
 	case several && len(copies) > 0: // --on-node-loss would apply to all members of a cluster, and to each later loss
 		return "if it is gone for good, see what its removal loses: `warrenctl node rm --force --dry-run " +
 			s.NodeName(copies[0].GetNodeId()) + "`; the task then starts with an empty volume, " +
-			"and programs such as etcd accept it only as a new member"
+			"and programs such as etcd accept it only as a new member" + texts.WithPrefix("; or ", strings.Join(remedies, ", and "))
 	case len(s.Service(t.GetServiceId()).GetSpec().GetPlacement().GetConstraints()) > 0:
 		return strings.ReplaceAll(startEmpty, "{service}", t.GetServiceName()) + ", if the constraints allow another node"
 	default:
 		return strings.ReplaceAll(startEmpty, "{service}", t.GetServiceName())
 	}
-	return strings.Join(slices.Compact(remedies), ", and ") // one restore of a stack is enough
+	return strings.Join(remedies, ", and ")
 }
 
 // dataCauses adds a cause for each volume of a task that has lost its data.
