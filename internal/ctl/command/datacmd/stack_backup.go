@@ -186,8 +186,8 @@ func (p *backupProgress) update(now *warrenv1.BackupProgress) {
 // managers may continue the work.
 func (p *backupProgress) failed(ctx context.Context, err error, uncertain string) error {
 	p.End()
-	if errors.Is(err, io.EOF) {
-		err = connect.NewError(connect.CodeUnavailable, "the manager closed the stream")
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		err = connect.NewError(connect.CodeUnavailable, "the connection to the manager has ended")
 	}
 	if ctx.Err() != nil || client.Transient(err) {
 		p.session.Err.Printf("%s", uncertain)
