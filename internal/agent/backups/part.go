@@ -142,7 +142,17 @@ func (p *part) lockCopy(ctx context.Context) (err error) {
 	return err
 }
 
-func (p *part) prepare(context.Context) (err error) {
+// isUnwritten reports whether the part has only the files of a deploy.
+func (p *part) isUnwritten(ctx context.Context) bool {
+	if folder := p.GetData().GetVolume().GetSpec().GetFolder(); folder == nil || folder.GetNodePath() != "" || p.mirrored() {
+		return false
+	}
+	written, err := p.Volumes.FindWrites(ctx, []string{p.volumeID()})
+	return err == nil && len(written) == 0
+}
+
+func (p *part) prepare(ctx context.Context) (err error) {
+	p.result.Unwritten = p.isUnwritten(ctx)
 	switch p.result.GetMethod() {
 	case methodSnapshot:
 		_, err = p.ask(localcopy.Flush) // otherwise the snapshot does this, during the pause

@@ -35,6 +35,7 @@ func (p *part) upload(ctx context.Context) error {
 	}
 	if err == nil {
 		_, err = p.ask(after)
+		p.result.Unwritten = p.result.GetUnwritten() && p.isUnwritten(ctx) // before and after the capture
 	}
 	return err
 }

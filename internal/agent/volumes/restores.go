@@ -78,7 +78,8 @@ func (s *Store) FinishStaging(ctx context.Context, staging Staging, v *warrenv1.
 	delete(s.sizes, id)
 	s.named[id].restores++
 	s.mu.Unlock()
-	if _, state, _ := staging.load(); state == staged {
+	record, state, _ := staging.load() // Do reports the error
+	if state == staged {
 		if err := staging.withNew(staging.check); err != nil {
 			return err
 		}
@@ -97,7 +98,10 @@ func (s *Store) FinishStaging(ctx context.Context, staging Staging, v *warrenv1.
 	if err != nil {
 		return err
 	}
-	return staging.Do(ctx, StagingFinish)
+	if err := staging.Do(ctx, StagingFinish); err != nil || !record.Unwritten || staging.AtNodePath {
+		return err
+	}
+	return seed.Volume(folder).Adopt()
 }
 
 // removeStaging deletes what a restore has left of a deleted volume.

@@ -30,6 +30,8 @@ type Staging struct {
 	AtNodePath bool
 	// OnlyIfEmpty protects the files at a path of the node.
 	OnlyIfEmpty bool
+	// Unwritten means that the new files are those of a deploy, which later deploys may replace.
+	Unwritten bool
 	// From is the folder whose files StagingFill takes.
 	From string
 	// Abandoned is the time before which a complete staging must have been made for StagingSweep.

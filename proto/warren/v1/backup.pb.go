@@ -51,7 +51,7 @@ type StackBackup struct {
 	Location string `protobuf:"bytes,12,opt,name=location,proto3" json:"location,omitempty"`
 	// The hostname of the manager whose own disk has the folder.
 	Manager string `protobuf:"bytes,13,opt,name=manager,proto3" json:"manager,omitempty"`
-	// It is the last backup of lost or replaced data, so the managers never delete it.
+	// It is the last backup of lost or replaced data, so the schedule's limits do not apply to it.
 	Kept          bool `protobuf:"varint,14,opt,name=kept,proto3" json:"kept,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -208,8 +208,10 @@ type BackupPart struct {
 	SizeBytes  int64 `protobuf:"varint,11,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
 	AddedBytes int64 `protobuf:"varint,12,opt,name=added_bytes,json=addedBytes,proto3" json:"added_bytes,omitempty"`
 	// Only in plans: the room that the node needs for its local copy, and the room that it has.
-	NeededBytes   int64 `protobuf:"varint,13,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
-	FreeBytes     int64 `protobuf:"varint,14,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	NeededBytes int64 `protobuf:"varint,13,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
+	FreeBytes   int64 `protobuf:"varint,14,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	// The volume stands for a path in Compose files, and had only the files of a deploy.
+	Unwritten     bool `protobuf:"varint,15,opt,name=unwritten,proto3" json:"unwritten,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -340,6 +342,13 @@ func (x *BackupPart) GetFreeBytes() int64 {
 		return x.FreeBytes
 	}
 	return 0
+}
+
+func (x *BackupPart) GetUnwritten() bool {
+	if x != nil {
+		return x.Unwritten
+	}
+	return false
 }
 
 // A folder or a bucket with backups, and what opens them. The managers store nothing of it.
@@ -1488,7 +1497,7 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"BlobsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc7\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe5\x03\n" +
 	"\n" +
 	"BackupPart\x12/\n" +
 	"\avolumes\x18\x01 \x03(\v2\x15.warren.v1.VolumeSpecR\avolumes\x12\x1b\n" +
@@ -1511,7 +1520,8 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"addedBytes\x12!\n" +
 	"\fneeded_bytes\x18\r \x01(\x03R\vneededBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\x0e \x01(\x03R\tfreeBytes\"\x87\x02\n" +
+	"free_bytes\x18\x0e \x01(\x03R\tfreeBytes\x12\x1c\n" +
+	"\tunwritten\x18\x0f \x01(\bR\tunwritten\"\x87\x02\n" +
 	"\fBackupSource\x12\x1e\n" +
 	"\x02to\x18\x01 \x01(\tB\x0e\xbaH\x05r\x03\x18\x80 ҥ\x19\x02\b\x05R\x02to\x12-\n" +
 	"\x02s3\x18\x02 \x01(\v2\x15.warren.v1.S3SettingsB\x06ҥ\x19\x02\b\x05R\x02s3\x12:\n" +

@@ -550,6 +550,7 @@ type NodeBackupResult struct {
 	FreeBytes   int64                  `protobuf:"varint,6,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	// Why the part is left out, or what it lacks, as text.
 	Warning       string `protobuf:"bytes,7,opt,name=warning,proto3" json:"warning,omitempty"`
+	Unwritten     bool   `protobuf:"varint,8,opt,name=unwritten,proto3" json:"unwritten,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -633,6 +634,13 @@ func (x *NodeBackupResult) GetWarning() string {
 	return ""
 }
 
+func (x *NodeBackupResult) GetUnwritten() bool {
+	if x != nil {
+		return x.Unwritten
+	}
+	return false
+}
+
 // Asks a node to write the new files of a volume or a folder to its disk, beside the present ones.
 // Without `repository` and `from_volume_id`, the new folder is empty.
 type StageRestorePurpose struct {
@@ -643,7 +651,9 @@ type StageRestorePurpose struct {
 	// Take the files of this plain volume, which no task uses any more.
 	FromVolumeId string `protobuf:"bytes,4,opt,name=from_volume_id,json=fromVolumeId,proto3" json:"from_volume_id,omitempty"`
 	// For NodeData.node_path: fail if the path has files, because no backup would keep them.
-	OnlyIfEmpty   bool `protobuf:"varint,5,opt,name=only_if_empty,json=onlyIfEmpty,proto3" json:"only_if_empty,omitempty"`
+	OnlyIfEmpty bool `protobuf:"varint,5,opt,name=only_if_empty,json=onlyIfEmpty,proto3" json:"only_if_empty,omitempty"`
+	// The same as in BackupPart. Deploys go on updating the restored files.
+	Unwritten     bool `protobuf:"varint,6,opt,name=unwritten,proto3" json:"unwritten,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -709,6 +719,13 @@ func (x *StageRestorePurpose) GetFromVolumeId() string {
 func (x *StageRestorePurpose) GetOnlyIfEmpty() bool {
 	if x != nil {
 		return x.OnlyIfEmpty
+	}
+	return false
+}
+
+func (x *StageRestorePurpose) GetUnwritten() bool {
+	if x != nil {
+		return x.Unwritten
 	}
 	return false
 }
@@ -873,7 +890,7 @@ const file_warren_v1_backup_node_proto_rawDesc = "" +
 	"\x04done\x18\x04 \x01(\bR\x04done\x125\n" +
 	"\aresults\x18\x05 \x03(\v2\x1b.warren.v1.NodeBackupResultR\aresults\x12/\n" +
 	"\x05pause\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x05pause\x12\x14\n" +
-	"\x05final\x18\a \x01(\bR\x05final\"\xfb\x01\n" +
+	"\x05final\x18\a \x01(\bR\x05final\"\x99\x02\n" +
 	"\x10NodeBackupResult\x12/\n" +
 	"\x06method\x18\x01 \x01(\x0e2\x17.warren.v1.BackupMethodR\x06method\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x1d\n" +
@@ -884,7 +901,8 @@ const file_warren_v1_backup_node_proto_rawDesc = "" +
 	"\fneeded_bytes\x18\x05 \x01(\x03R\vneededBytes\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x06 \x01(\x03R\tfreeBytes\x12\x18\n" +
-	"\awarning\x18\a \x01(\tR\awarning\"\xe4\x01\n" +
+	"\awarning\x18\a \x01(\tR\awarning\x12\x1c\n" +
+	"\tunwritten\x18\b \x01(\bR\tunwritten\"\x82\x02\n" +
 	"\x13StageRestorePurpose\x12\x1d\n" +
 	"\n" +
 	"restore_id\x18\x01 \x01(\tR\trestoreId\x12'\n" +
@@ -893,7 +911,8 @@ const file_warren_v1_backup_node_proto_rawDesc = "" +
 	"repository\x18\x03 \x01(\v2\x1b.warren.v1.RepositoryAccessR\n" +
 	"repository\x12$\n" +
 	"\x0efrom_volume_id\x18\x04 \x01(\tR\ffromVolumeId\x12\"\n" +
-	"\ronly_if_empty\x18\x05 \x01(\bR\vonlyIfEmpty\"\x87\x01\n" +
+	"\ronly_if_empty\x18\x05 \x01(\bR\vonlyIfEmpty\x12\x1c\n" +
+	"\tunwritten\x18\x06 \x01(\bR\tunwritten\"\x87\x01\n" +
 	"\x15RestoreCommandPurpose\x12;\n" +
 	"\n" +
 	"repository\x18\x01 \x01(\v2\x1b.warren.v1.RepositoryAccessR\n" +

@@ -99,7 +99,7 @@ func (s *Server) Stage(ctx context.Context, p *warrenv1.StageRestorePurpose, str
 	}
 	s.Sweep(ctx, nil)
 	err := s.use(ctx, t, p.GetData(), func(ctx context.Context) error {
-		t.OnlyIfEmpty = t.OnlyIfEmpty || p.GetOnlyIfEmpty()
+		t.OnlyIfEmpty, t.Unwritten = t.OnlyIfEmpty || p.GetOnlyIfEmpty(), p.GetUnwritten()
 		err := t.do(ctx, volumes.StagingBegin)
 		if err == nil && p.GetRepository() != nil {
 			err = t.download(ctx, link, p.GetRepository())

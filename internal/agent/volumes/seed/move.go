@@ -50,6 +50,15 @@ func (v Volume) Import(exported []byte) error {
 	if err := gob.NewDecoder(bytes.NewReader(exported)).Decode(&r); err != nil {
 		return fmt.Errorf("read the other node's record of the volume: %w", err)
 	}
+	return v.start(&r)
+}
+
+// Adopt starts the record of a restored volume that has only the files of some deploy. No program may use
+// the volume.
+func (v Volume) Adopt() error { return v.start(&record{}) }
+
+// start completes a record with the present files, and saves it.
+func (v Volume) start(r *record) error {
 	root, err := os.OpenRoot(v.path(dataFolder))
 	if err != nil {
 		return err
@@ -66,5 +75,5 @@ func (v Volume) Import(exported []byte) error {
 		}
 	}
 	r.Entries, r.Next, r.Overwriting = entries, nil, ""
-	return v.save(&r)
+	return v.save(r)
 }

@@ -135,7 +135,7 @@ func (n *node) takeResults() (warnings []string, err error) {
 			(method == warrenv1.BackupMethod_BACKUP_METHOD_COMMAND) != (p.Data == nil) {
 			return nil, n.failure(fmt.Errorf("its agent has reported the method %v for %s", method, p))
 		}
-		p.Method, p.Snapshot = method, result.GetSnapshot()
+		p.Method, p.Snapshot, p.Unwritten = method, result.GetSnapshot(), result.GetUnwritten()
 		p.SizeBytes, p.AddedBytes = result.GetSizeBytes(), result.GetAddedBytes()
 		p.NeededBytes, p.FreeBytes = result.GetNeededBytes(), result.GetFreeBytes()
 		if text := texts.Shorten(texts.Clean(result.GetWarning(), false), maxWarning); text != "" {

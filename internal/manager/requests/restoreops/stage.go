@@ -43,7 +43,7 @@ func (r *restore) stage(ctx context.Context) error {
 			if part.GetMethod() == byCommand {
 				return r.load(ctx, part, targets, repository)
 			}
-			return r.stageTarget(ctx, targets[0], &warrenv1.StageRestorePurpose{Repository: repository})
+			return r.stageTarget(ctx, targets[0], &warrenv1.StageRestorePurpose{Repository: repository, Unwritten: part.GetUnwritten()})
 		})
 	}
 	return staging.Wait()

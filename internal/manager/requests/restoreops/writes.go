@@ -223,6 +223,7 @@ func (r *restore) completeCopy(s state.Snapshot, t *state.Transaction, to *targe
 			}
 			c.Slots, c.UsedAt = append(c.Slots, slots...), 0
 			c.Deleting, c.Stored, c.DataId, c.BeganEmpty = false, true, id.New(), false
+			c.Written = c.GetWritten() && !to.part.GetUnwritten()
 		})
 	}
 }
