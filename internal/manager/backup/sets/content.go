@@ -40,12 +40,8 @@ func (w *Writer) PutContent(ctx context.Context, data []byte) (string, error) {
 func (w *Writer) PutBlob(ctx context.Context, digest string, write func(io.Writer) error) (string, error) {
 	name := w.key.derive(contentDir, digest)
 	path := w.path(contentDir, name+suffix)
-	if stored, err := w.tree.Open(ctx, path, 0, 1); err == nil {
-		defer stored.Close()
-		_, err = io.CopyN(io.Discard, stored, 1)
+	if has, err := w.hasContent(ctx, name, digest); has || err != nil {
 		return name, err
-	} else if !errors.Is(err, targets.ErrMissing) {
-		return "", err
 	}
 	plain, to := io.Pipe()
 	var writing sync.WaitGroup
@@ -93,13 +89,18 @@ func (b *Backup) openContent(ctx context.Context, name string) (io.ReadCloser, e
 	if err != nil {
 		return nil, err
 	}
-	limited := &io.LimitedReader{R: file, N: maxHeaderBytes}
-	plain, err := age.Decrypt(limited, b.key.identity)
+	plain, err := b.key.decryptContent(file)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("decrypt %s/%s/%s: %w", b.location(), contentDir, name+suffix, err), file.Close())
 	}
-	limited.N = math.MaxInt64
 	return readCloser{plain, file}, nil
+}
+
+func (k *key) decryptContent(file io.Reader) (io.Reader, error) {
+	limited := &io.LimitedReader{R: file, N: maxHeaderBytes}
+	plain, err := age.Decrypt(limited, k.identity)
+	limited.N = math.MaxInt64
+	return plain, err
 }
 
 type readCloser struct {

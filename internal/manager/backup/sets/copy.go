@@ -10,6 +10,7 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"regexp"
 	"strconv"
 	"sync"
 	"time"
@@ -20,6 +21,9 @@ import (
 
 // maxEntryBytes limits the description of one file, which has 67 bytes for about each MiB of content.
 const maxEntryBytes = 128 << 20
+
+// missingFolder matches restic's errors about the path in a snapshot, which have no codes.
+var missingFolder = regexp.MustCompile(`^restic: path .*: not (found|a directory)$`)
 
 // Copy writes a tar archive with a file, a link or a folder of a part. The first entry of the archive
 // has the last element of the path as its name. The output of a command is a single file.
@@ -47,7 +51,7 @@ func (b *Backup) Copy(ctx context.Context, part *warrenv1.BackupPart, name strin
 		top, err = findEntry(from, path.Base(wanted))
 		return err
 	}, "cat", "tree", parent)
-	if err != nil {
+	if err != nil && !missingFolder.MatchString(err.Error()) {
 		return forUser(fmt.Errorf("find %s in backup %s: %w", cmp.Or(name, "."), b.Record.GetId(), err))
 	}
 	if top == nil {
@@ -129,12 +133,16 @@ func findEntry(list io.Reader, name string) (*tar.Header, error) {
 			return nil, err
 		}
 		if unquoted, _ := strconv.Unquote(`"` + e.Name + `"`); unquoted == name && types[e.Type] != 0 {
+			var othersWrite fs.FileMode
+			if e.Mode&fs.ModeSticky != 0 { // the copy loses this protection
+				othersWrite = 0o022
+			}
 			if e.Type == "dir" {
 				name += "/"
 			}
 			return &tar.Header{
 				Name: name, Typeflag: types[e.Type], Linkname: cmp.Or(string(e.RawTarget), e.LinkTarget),
-				Mode: int64(e.Mode.Perm()), ModTime: e.Mtime, Uid: e.UID, Gid: e.GID, Size: e.Size,
+				Mode: int64(e.Mode.Perm() &^ othersWrite), ModTime: e.Mtime, Uid: e.UID, Gid: e.GID, Size: e.Size,
 			}, nil
 		}
 	}

@@ -40,6 +40,7 @@ type key struct {
 	identity *age.X25519Identity
 	records  sync.Map  // *warrenv1.StackBackup by targets.File
 	users    sync.Map  // the user names in the keys of repositories, by the ids of these keys
+	sizes    sync.Map  // of the files in repositories and of intact content, by their paths
 	usedAt   time.Time // Store.mu guards it
 }
 

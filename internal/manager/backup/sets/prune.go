@@ -104,17 +104,21 @@ func (p pruner) pruneRepository(ctx context.Context, name string, needed map[str
 	if err := p.sweep(ctx, top, func(name string) bool { return path.Dir(name) == top+"/"+snapshotsDir && !needed[name] }); err != nil {
 		return err
 	}
-	prune := func(flags ...string) error {
-		h := &server{set: p.set, repositories: []*warrenv1.RepositoryAccess{access}, put: p.tree.Put, remove: p.removeSurely}
-		return h.run(ctx, nil, append([]string{"prune"}, flags...)...)
-	}
-	if err = prune(); errors.Is(err, targets.ErrFull) {
-		err = prune("--max-repack-size=0") // only deletes
+	if err = p.runRestic(ctx, access, "prune"); errors.Is(err, targets.ErrFull) {
+		err = p.runRestic(ctx, access, "prune", "--max-repack-size=0") // only deletes
+	} else if err != nil {
+		_ = p.runRestic(ctx, access, "repair", "index") // the target may have lost files: see checkFiles
 	}
 	if err != nil {
 		return fmt.Errorf("prune the repository %s: %w", name, err)
 	}
 	return nil
+}
+
+// runRestic runs a command that may delete files of a repository.
+func (p pruner) runRestic(ctx context.Context, access *warrenv1.RepositoryAccess, args ...string) error {
+	h := &server{set: p.set, repositories: []*warrenv1.RepositoryAccess{access}, put: p.putKnown, remove: p.removeSurely}
+	return h.run(ctx, nil, args...)
 }
 
 // removeRepository deletes a repository in such an order that a backup can use what an interruption

@@ -40,6 +40,9 @@ func (w *Writer) Repository(ctx context.Context, name string) (*warrenv1.Reposit
 	if errors.Is(err, targets.ErrMissing) {
 		err = w.create(ctx, name)
 	}
+	if err == nil {
+		err = w.checkFiles(ctx, name)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -52,7 +52,7 @@ func TestReadBackupWithAndWithoutWarren(t *testing.T) {
 	_, err := f.copied("a:b/8.png")
 	wantError(t, err, "has no file or folder a:b/8.png")
 	_, err = f.copied("missing/8.png")
-	wantError(t, err, "not found")
+	wantError(t, err, "has no file or folder missing/8.png")
 
 	w := f.begin()
 	defer w.Close()

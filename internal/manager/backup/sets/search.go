@@ -80,7 +80,7 @@ func (s *search) run(ctx context.Context, from *warrenv1.BackupSource) error {
 	})
 	s.backups = slices.CompactFunc(s.backups, func(a, b found) bool { return a.GetId() == b.GetId() })
 	if len(s.backups) == 0 && len(s.warnings) > 0 {
-		return refusal.NotPossible("found no backup of stack %s: %s", s.stack, strings.Join(s.warnings, "; "))
+		return refusal.NotPossible("cannot read the backups of stack %s: %s", s.stack, strings.Join(s.warnings, "; "))
 	}
 	return ctx.Err()
 }

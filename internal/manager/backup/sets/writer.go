@@ -28,6 +28,7 @@ type Writer struct {
 	snapshots sync.Map    // the paths of the snapshots that nodes have stored
 	full      atomic.Bool // a write has failed with targets.ErrFull
 	hidden    atomic.Bool // a deletion has returned targets.ErrHidden
+	damaged   atomic.Bool // a repository has lost files
 	committed string      // the id of the backup
 	closed    bool
 }
@@ -80,7 +81,7 @@ func (w *Writer) Serve(ctx context.Context, stream Stream, repositories ...*warr
 func (w *Writer) put(ctx context.Context, name string, from io.Reader, size int64) error {
 	err := w.tree.CheckSpace(ctx)
 	if err == nil {
-		err = w.tree.Put(ctx, name, from, size)
+		err = w.putKnown(ctx, name, from, size)
 	}
 	if err == nil && path.Base(path.Dir(name)) == snapshotsDir {
 		w.snapshots.Store(name, true)
@@ -91,11 +92,21 @@ func (w *Writer) put(ctx context.Context, name string, from io.Reader, size int6
 	return err
 }
 
+// putKnown stores a file, and notes it for checkFiles.
+func (w *Writer) putKnown(ctx context.Context, name string, from io.Reader, size int64) error {
+	err := w.tree.Put(ctx, name, from, size)
+	if err == nil {
+		w.key.sizes.Store(name, size)
+	}
+	return err
+}
+
 // remove deletes a file, unless another manager has become the leader, and may need the file.
 func (w *Writer) remove(ctx context.Context, f targets.File) error {
 	if err := w.store.o.Leading(ctx); err != nil {
 		return err
 	}
+	w.key.sizes.Delete(f.Name)
 	if err := w.tree.Remove(ctx, f); !errors.Is(err, targets.ErrHidden) {
 		return err
 	}
@@ -112,6 +123,7 @@ func (w *Writer) Commit(ctx context.Context, b *warrenv1.StackBackup) (note stri
 			return "", fmt.Errorf("node %s has not stored the snapshot of %s that it has reported", part.GetNode(), part.GetRepository())
 		}
 	}
+	w.warnOfDamage(b)
 	text, err := protojson.Marshal(b)
 	if err != nil {
 		return "", err
