@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -30,6 +31,8 @@ const (
 	maxRounds  = 4
 	// stallTime ends a backup without any progress, which would block all later runs.
 	stallTime = time.Hour
+	// maxOpening is how many repositories are opened at the same time.
+	maxOpening = 4
 )
 
 var errDataChanged = errors.New("the stack's volumes or folders have changed during the backup")
@@ -210,14 +213,18 @@ func keepCopies(s state.Snapshot, stack string, now time.Time) (keep time.Durati
 // connect opens the repositories, and a stream to each node. It returns the id of the backup.
 func (a *attempt) connect(ctx context.Context, w *sets.Writer) (id string, err error) {
 	a.nodes = byNode(a.parts)
-	access := map[*node][]*warrenv1.RepositoryAccess{}
+	opening, opens := errgroup.WithContext(ctx)
+	opening.SetLimit(maxOpening)
 	for _, n := range a.nodes {
 		for _, p := range n.purpose.GetParts() {
-			if p.Repository, err = w.Repository(ctx, p.GetRepository().GetName()); err != nil {
-				return "", err
-			}
-			access[n] = append(access[n], p.GetRepository())
+			opening.Go(func() (err error) {
+				p.Repository, err = w.Repository(opens, p.GetRepository().GetName())
+				return err
+			})
 		}
+	}
+	if err := opening.Wait(); err != nil {
+		return "", err
 	}
 	id = sets.NewID(time.Now())
 	keep := keepCopies(a.Store.Snapshot(), a.stack, time.Now())
@@ -227,7 +234,11 @@ func (a *attempt) connect(ctx context.Context, w *sets.Writer) (id string, err e
 		if err := n.open(ctx, a.Options); err != nil {
 			return "", err
 		}
-		n.session = w.Serve(ctx, n.stream, access[n]...)
+		var access []*warrenv1.RepositoryAccess
+		for _, p := range n.purpose.GetParts() {
+			access = append(access, p.GetRepository())
+		}
+		n.session = w.Serve(ctx, n.stream, access...)
 	}
 	return id, nil
 }
