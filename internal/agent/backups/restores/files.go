@@ -145,7 +145,8 @@ func (t *target) download(ctx context.Context, link *resticunit.Link, from *warr
 			if archive.LacksRoom(disk, math.MaxInt64) {
 				cancel(full)
 			}
-			cancel(fmt.Errorf("restore %.200q: %.500q", path, message))
+			cancel(fmt.Errorf("restore %.200q: %.500q; if the target has damaged data, choose an older backup, "+
+				"and give the stack a new target", path, message))
 		},
 	})
 	return err

@@ -143,7 +143,7 @@ func callRestore(
 			return nil, shown.failed(ctx, err, "Nothing has changed.")
 		case err != nil:
 			return nil, shown.failed(ctx, err, "The restore is cancelled, unless it was almost complete. "+
-				"Either all data is restored, or none: run the command again to be sure.")
+				"Either all data is restored, or none: the history in `warrenctl why stack "+req.GetStack()+"` says which.")
 		case req.GetDryRun() && msg.GetBackup() != nil:
 			return msg, nil
 		}

@@ -286,12 +286,27 @@ func (w *recorder) stack(before, s *warrenv1.Stack, removed bool) {
 		add("removing", "is being removed%s", texts.WithPrefix(", with the data of these volumes: ", strings.Join(w.deletedWith(s), ", ")))
 	case before == nil:
 		add("created", "created")
+	case s.GetRestore().GetCommitted() && !before.GetRestore().GetCommitted():
+		add("updated", "restored from a backup: %s", restoredParts(before, s))
+	case before.GetRestore() != nil && !before.GetRestore().GetCommitted() && s.GetRestore() == nil:
+		add("updated", "keeps its data, because a restore was canceled or has failed")
 	case s.GetDeploy() == before.GetDeploy():
 	case deploy.GetRollbackOf() != 0:
 		add("rolled-back", "rolled back to deploy %d", deploy.GetRollbackOf())
 	default:
 		add("updated", "updated by deploy %d", s.GetDeploy())
 	}
+}
+
+// restoredParts says what the restore of a stack replaces.
+func restoredParts(before, s *warrenv1.Stack) string {
+	if s.GetDeploy() != before.GetDeploy() {
+		return fmt.Sprintf("its data, and its services as deploy %d", s.GetDeploy())
+	}
+	if targets := s.GetRestore().GetTargets(); !s.GetRestore().GetWholeStack() && len(targets) > 0 {
+		return "volume " + targets[0].GetData().GetVolume().GetSpec().GetName()
+	}
+	return "its data"
 }
 
 // deploy adds an event for each service with which a deploy of a stack has failed.

@@ -61,6 +61,7 @@ func (r *restore) check(ctx context.Context) (*warrenv1.RestoreStackResponse, er
 		part.Node = s.Hostname(targets[0].GetNodeId())
 		first.Parts = append(first.Parts, part)
 	}
+	r.warnOfUnsaved(s)
 	if first.Warnings = r.warnings; first.GetReplaces() && !r.req.GetNoBackup() {
 		_, err = r.undoSchedule(s)
 	}
@@ -107,6 +108,21 @@ func (r *restore) rehearse(ctx context.Context) error {
 		return err
 	}
 	return r.commit(planned, true)
+}
+
+// warnOfUnsaved warns of data that the stack goes on using, and that the backup lacks.
+func (r *restore) warnOfUnsaved(s state.Snapshot) {
+	var saved []string
+	for _, part := range r.backup.Record.GetParts() {
+		saved = append(saved, stackdata.Names(part)...)
+	}
+	present, _ := stackdata.Files(s, r.stack)
+	for _, p := range present {
+		name, excluded := stackdata.Names(p.BackupPart)[0], p.GetMethod() == warrenv1.BackupMethod_BACKUP_METHOD_NONE
+		if r.wholeStack() && !excluded && !slices.Contains(saved, name) && len(r.usersOf(name)) > 0 {
+			r.warn("this backup does not contain %s, which keeps its present data", p)
+		}
+	}
 }
 
 // warnOfEmptyStart warns if the data of a part began empty after other data was lost. The newest backup is

@@ -49,6 +49,9 @@ func (r *restore) place(s state.Snapshot) error {
 		if err := checkNode(s.Node(to.GetNodeId())); err != nil {
 			return err
 		}
+		if !placement.Open(s.Node(to.GetNodeId())) {
+			r.warn("node %s receives data, but accepts no tasks until `warrenctl node activate %[1]s`", s.Hostname(to.GetNodeId()))
+		}
 		if to.GetCreated() {
 			r.checkMirror(s, to.volume(), s.Node(to.GetNodeId()))
 		}

@@ -177,7 +177,7 @@ func (r *restore) addTarget(ctx context.Context, s state.Snapshot, part *warrenv
 		}
 		if !requests.MayGiveHostAccess(ctx, s) {
 			return refusal.Errorf(refusal.Forbidden, "the restore writes to %s on a node, which needs access to the nodes: "+
-				"ask an admin, or restore single volumes with `warrenctl volume restore NAME --at TIME`", at)
+				"ask someone who may mount this path, or restore single volumes with `volume restore NAME --at TIME`", at)
 		}
 	}
 	r.targets = append(r.targets, to)
