@@ -63,7 +63,7 @@ func (m *Meter) line(took time.Duration) string {
 		return line
 	}
 	line += fmt.Sprintf(", %s/s", view.Memory(int64(float64(m.count)/took.Seconds())))
-	if m.Total > m.count {
+	if m.Total > m.count && m.count >= m.Total/1000 { // earlier estimates can be absurd
 		left := time.Duration(float64(took) * float64(m.Total-m.count) / float64(m.count))
 		line += fmt.Sprintf(", %s left", left.Round(time.Second))
 	}

@@ -62,6 +62,8 @@ func Parse(expression, timezone string) (*Times, error) {
 		hint := ""
 		if len(text) == len(fields)+1 {
 			hint = "; there is no field for seconds"
+		} else if len(text) == 1 {
+			hint = "; for an interval, write '@every 15m'"
 		}
 		return nil, fmt.Errorf("%q has %d fields instead of five: minute, hour, day of the month, month and day of the week, such as 0 3 * * * for 3:00 every day%s", expression, len(text), hint)
 	}

@@ -40,7 +40,8 @@ func parseAt(text string, now time.Time) (time.Time, error) {
 	}
 	switch starts, unit := moments(text, now.Location()); {
 	case unit == 0:
-		return now, errors.New("write a past time such as '10m ago', 03:00, 'yesterday 14:00' or '2026-11-23 14:00'")
+		return now, errors.New("write a past time such as '10m ago', 03:00, 'yesterday 14:00' or '2026-11-23 14:00'; " +
+			"for an id, use --backup")
 	case len(starts) == 0:
 		return now, errors.New("the clocks skipped this time when daylight saving time began: name an earlier or later one")
 	case len(starts) > 1:

@@ -76,6 +76,11 @@ func (c *StackBackupSave) storeSettings(ctx context.Context, s *command.Session)
 		s.Warn(fmt.Sprintf("the target of schedule %s changes to %s: to list or restore its earlier backups, add --from %s",
 			c.Name, after, before))
 	}
+	if old != nil && (c.KeepWithin != nil || c.KeepDaily != nil || c.KeepMonthly != nil) {
+		within, daily, monthly := specs.KeptStackBackups(spec.GetStackBackup())
+		s.Err.Printf("The next backup keeps the backups of the last %s, %d daily and %d monthly ones, and deletes the others.",
+			texts.Age(within), daily, monthly)
+	}
 	if c.DryRun {
 		return nil
 	}

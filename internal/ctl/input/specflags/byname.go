@@ -79,6 +79,10 @@ func byName(name string) *Field {
 }
 
 func unknownFlag(name string) error {
+	if strings.HasPrefix(name, "backup") || strings.HasPrefix(name, "restore") {
+		return fmt.Errorf("`service create` has no flag --%s: services have backup-command, backup-volumes and restore-command, "+
+			"and volumes have backup", name)
+	}
 	var known []string
 	for _, f := range fields {
 		if f.in(forCreate) {

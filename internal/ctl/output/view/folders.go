@@ -77,7 +77,7 @@ func Folder(p *warrenv1.FolderPlan, files []*warrenv1.FilesPlan) string {
 		return "exists nowhere: an empty, read-only folder" + outside
 	case kind == warrenv1.FolderKind_FOLDER_KIND_OMITTED:
 		return "exists on no node: not mounted"
-	case p.GetInside() != "":
+	case p.GetInside() != "" && p.GetInside() != f.GetPath():
 		return "part of " + p.GetInside() + ", in " + volume + outside
 	case kind == warrenv1.FolderKind_FOLDER_KIND_CREATED && nodes == "":
 		return "is created on the node of its first task, as " + volume

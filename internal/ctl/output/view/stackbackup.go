@@ -33,6 +33,9 @@ func StackBackups(all []*warrenv1.StackBackup, now time.Time) *output.Table {
 		}
 		if b.GetBeforeRestore() {
 			notes = append(notes, "before restore")
+			if parts := b.GetParts(); len(parts) == 1 && len(parts[0].GetVolumes()) == 1 {
+				notes = append(notes, "only "+parts[0].GetVolumes()[0].GetName())
+			}
 		}
 		if b.GetKept() {
 			notes = append(notes, "kept")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/rules/placement"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -183,7 +184,13 @@ func (s Judge) machineCauses(n *warrenv1.Node) causes {
 func (s Judge) removal(n *warrenv1.Node) string {
 	name := s.NodeName(n.GetMeta().GetId())
 	if len(s.mirrorsOn(n)) > 0 || slices.ContainsFunc(slices.Collect(s.VolumeCopiesByNode(n.GetMeta().GetId())), state.Usable) {
-		return "before you remove it for good, see which data would be lost: `warrenctl node rm --force --dry-run " + name + "`"
+		restore := ""
+		for c := range s.VolumeCopiesByNode(n.GetMeta().GetId()) {
+			if state.Usable(c) && stackdata.BackupWith(s.Snapshot, "", c.GetVolumeName()).Stack != "" {
+				restore = "restore its stacks (`stack restore`), and "
+			}
+		}
+		return "before you remove it for good, " + restore + "see which data would be lost: `warrenctl node rm --force --dry-run " + name + "`"
 	}
 	return "or remove it for good: `warrenctl node rm " + name + "`"
 }

@@ -67,6 +67,9 @@ func (s Judge) stackBackupCauses(schedule *warrenv1.Schedule) causes {
 		c.remedy, c.at = "see its progress: `"+command+"`", running.GetStartedAt().AsTime().UnixNano()
 	case failed != nil:
 		c.message = fmt.Sprintf("run %d failed%s", failed.GetNumber(), reasonSuffix(failed.GetMessage()))
+		if schedule.GetSpec().GetStackBackup().GetBackup().GetS3() != nil {
+			c.remedy += "; its flag --s3-credentials-file replaces wrong keys"
+		}
 		c.at = cmp.Or(success, failed).GetEndedAt().AsTime().UnixNano()
 		if failures == 1 && success != nil && isRetriedSoon(schedule.GetSpec(), failed) {
 			c.key = "failed once"
