@@ -75,7 +75,7 @@ func startS3(s *story, names []string) error {
 	}
 	proxy := httputil.NewSingleHostReverseProxy(target) // it keeps the header Host, which is signed
 	proxy.Transport, proxy.ErrorLog = s.lab.RegistryTransport(), log.New(io.Discard, "", 0)
-	endpoint := strings.TrimSuffix(machine.S3Endpoint, target.Port()) + gatePort
+	endpoint := target.Scheme + "://" + target.Hostname() + ":" + gatePort
 	s.s3 = &s3Gate{endpoint: endpoint, server: proxy, opened: make(chan struct{})}
 	server := &http.Server{Handler: s.s3, ReadHeaderTimeout: time.Minute}
 	context.AfterFunc(s.ctx, func() { server.Close(); s.s3.change(nil, false) })

@@ -13,12 +13,12 @@ import (
 
 // root builds restic if necessary, and returns the top of the repository.
 var root = sync.OnceValues(func() (string, error) {
-	module, err := exec.Command("go", "env", "GOMOD").Output() //nolint:noctx // serves all tests
+	module, err := exec.Command("go", "env", "GOMOD").Output()
 	if err != nil {
 		return "", fmt.Errorf("go env: %w", err)
 	}
 	top := filepath.Dir(strings.TrimSpace(string(module)))
-	build := exec.Command("make", "-C", top, "bin/warren-restic") //nolint:noctx // serves all tests
+	build := exec.Command("make", "-C", top, "bin/warren-restic")
 	build.Env = append(os.Environ(), "MAKEFLAGS=", "GOFLAGS=")
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build restic: %w\n%s", err, out)

@@ -156,7 +156,7 @@ func (b *backup) each(ctx context.Context, limit int, work func(*part, context.C
 	for _, p := range b.parts {
 		group.Go(func() error {
 			if ctx.Err() != nil || p.result.GetMethod() == methodNone {
-				return nil
+				return context.Cause(ctx)
 			}
 			if err := work(p, ctx); err != nil {
 				b.fail(fmt.Errorf("%s: %w", p.name(), err))

@@ -112,7 +112,7 @@ func change(r *rand.Rand, top string) {
 	pick := func() string {
 		path := top
 		for range 1 + r.IntN(2) {
-			path += "/" + string(rune('a'+r.IntN(4)))
+			path = fmt.Sprintf("%s/%c", path, 'a'+r.IntN(4))
 		}
 		return path
 	}
@@ -150,7 +150,7 @@ func change(r *rand.Rand, top string) {
 
 func TestCopyFollowsRandomChanges(t *testing.T) {
 	for seed := range uint64(4) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			if seed == 0 { // with reflinks

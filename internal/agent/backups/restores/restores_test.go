@@ -106,7 +106,7 @@ func (n *node) fails(err error, want string) {
 func (n *node) settle() {
 	for _, lock := range n.locks.Range {
 		lock.(*sync.Mutex).Lock()
-		lock.(*sync.Mutex).Unlock() //nolint:gocritic,staticcheck // only waits
+		lock.(*sync.Mutex).Unlock() //nolint:staticcheck // only waits
 	}
 }
 

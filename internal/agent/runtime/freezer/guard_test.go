@@ -44,7 +44,7 @@ func eachVersion(t *testing.T, test func(*testing.T, Group)) {
 				t.Skip("needs root: it creates a control group")
 			}
 			t.Parallel()
-			dir, err := os.MkdirTemp("/sys/fs/cgroup"+dir, "warren-test-")
+			dir, err := os.MkdirTemp("/sys/fs/cgroup"+dir, "warren-test-") //nolint:usetesting // a control group
 			g, process := Group{dir, version}, exec.Command("sleep", "100")
 			must(t, err, process.Start())
 			t.Cleanup(func() { g.Thaw(); process.Process.Kill(); process.Wait(); os.Remove(dir) })

@@ -29,7 +29,7 @@ func TestNodeFilterPrefersHostname(t *testing.T) {
 		l, got := &TaskList{Filter: []string{"node=" + value}}, ""
 		entries, err := l.filters(t.Context(), s, entries).Apply(entries, l.Filter, nil)
 		for _, e := range entries {
-			got += e.GetNodeHostname()
+			got += e.GetNodeHostname() //nolint:perfsprint // two names
 		}
 		if got != want || err != nil {
 			t.Errorf("node=%s: got the tasks of %q, %v, want those of %q", value, got, err, want)

@@ -65,7 +65,7 @@ func Start(t *testing.T) (string, *minio.Core) {
 	go func() { ended <- server.Wait() }()
 	t.Cleanup(func() {
 		_ = server.Process.Kill()
-		<-ended
+		<-ended //nolint:errcheck // the error is the signal
 	})
 	for {
 		c, err := new(net.Dialer).DialContext(t.Context(), "tcp", addr)
