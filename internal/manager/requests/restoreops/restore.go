@@ -158,6 +158,10 @@ func (r *restore) run(ctx context.Context, backUp bool) (undo string, err error)
 // undoSchedule returns the schedule whose target receives the replaced data.
 func (r *restore) undoSchedule(s state.Snapshot) (*warrenv1.ScheduleSpec, error) {
 	all := stackdata.Schedules(s, r.stack)
+	if len(all) == 0 && s.Stack(r.stack) == nil {
+		return nil, refusal.NotPossible("the restore would replace volumes that stack %s has left (`warrenctl volume ls`): "+
+			"save those that you need with `warrenctl volume backup NAME FILE`, and add --no-backup", r.stack)
+	}
 	if len(all) == 0 {
 		return nil, refusal.NotPossible("stack %s has no target for a backup of what the restore replaces: "+
 			"set one with `warrenctl stack backup %[1]s --to TARGET`, or add --no-backup", r.stack)

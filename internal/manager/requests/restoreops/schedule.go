@@ -46,20 +46,17 @@ func (r *restore) createSchedule(ctx context.Context, s state.Snapshot, t *state
 	}
 	values := map[string]string{}
 	if given.GetPassphrase() != "" {
-		to.PassphraseSecret = spec.GetName() + "-passphrase"
+		to.PassphraseSecret = freeSecretName(s, spec.GetName()+"-passphrase")
 		values[to.GetPassphraseSecret()] = given.GetPassphrase()
 	}
 	if given.GetS3Credentials() != "" {
 		to.S3 = cmp.Or(to.GetS3(), &warrenv1.S3Settings{})
-		to.S3.CredentialsSecret = spec.GetName() + "-s3"
+		to.S3.CredentialsSecret = freeSecretName(s, spec.GetName()+"-s3")
 		values[to.GetS3().GetCredentialsSecret()] = given.GetS3Credentials()
 	}
 	for name, value := range values {
 		const kind = warrenv1.SecretKind_SECRET_KIND_SECRET
 		secretID := specs.SecretID(kind, name)
-		if s.Secret(secretID) != nil {
-			return fmt.Errorf("secret %s already exists", name)
-		}
 		number := requests.NextVersion(s, secretID, requests.LastVersion(s, secretID))
 		if err := secretops.SealValue(r.Stacks.Authority, t, secretID, number, []byte(value)); err != nil {
 			return err
@@ -78,4 +75,13 @@ func (r *restore) createSchedule(ctx context.Context, s state.Snapshot, t *state
 	}
 	t.Create(scheduleops.NewSchedule(s, spec, caller.From(ctx).Name))
 	return cmp.Or(scheduleops.CheckSchedule(ctx, next, spec, serviceops.SecretReader(r.Stacks.Authority, next)), requests.CheckRights(ctx, s, t))
+}
+
+// freeSecretName adds a number to a name if necessary. The secrets of a removed schedule remain.
+func freeSecretName(s state.Snapshot, wanted string) string {
+	name := wanted
+	for n := 2; s.Secret(specs.SecretID(warrenv1.SecretKind_SECRET_KIND_SECRET, name)) != nil; n++ {
+		name = fmt.Sprintf("%s-%d", wanted, n)
+	}
+	return name
 }
