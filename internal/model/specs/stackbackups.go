@@ -102,3 +102,6 @@ func (c *checker) backup(spec *warrenv1.ServiceSpec) {
 	check("backup.file_mounts", b.GetFileMounts(), false)
 	check("backup.skipped_mounts", b.GetSkippedMounts(), false)
 }
+
+// StackBackupSchedule returns the default name of the schedule that backs up a stack.
+func StackBackupSchedule(stack string) string { return "stack-backup-" + stack }

@@ -117,7 +117,7 @@ func (c *StackBackupSave) findSchedule(ctx context.Context, s *command.Session) 
 		return nil, err
 	}
 	named := c.Name != ""
-	c.Name = cmp.Or(c.Name, "stack-backup-"+c.Stack)
+	c.Name = cmp.Or(c.Name, specs.StackBackupSchedule(c.Stack))
 	var others []*warrenv1.Schedule
 	for _, schedule := range all {
 		b := schedule.GetSpec().GetStackBackup()

@@ -15,6 +15,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
@@ -90,6 +91,8 @@ func scheduleToRun(s state.Snapshot, req *warrenv1.BackUpStackRequest) (*warrenv
 			"`warrenctl stack backup %[1]s --to s3://BUCKET/PREFIX --passphrase-file FILE`", stack)
 	case slices.Contains(names, req.GetSchedule()), len(names) == 1 && req.GetSchedule() == "":
 		return s.Schedule(cmp.Or(req.GetSchedule(), names[0])), nil
+	case req.GetSchedule() == "" && slices.Contains(names, specs.StackBackupSchedule(stack)):
+		return s.Schedule(specs.StackBackupSchedule(stack)), nil
 	}
 	return nil, refusal.Errorf(refusal.Mistake, "choose a schedule of stack %s with --name: %s", stack, strings.Join(names, ", "))
 }
