@@ -98,25 +98,3 @@ func workingShop(t *testing.T) *simcluster.Cluster {
 	must(nil, c.Write("shop_web.2", warrenv1.OutputStream_OUTPUT_STREAM_STDERR, "ERROR no connection to the database", "DEBUG trying again in 2 s"))
 	return c
 }
-
-// backUp creates a schedule that backs up a volume, and starts its first run.
-func backUp(t *testing.T, c *simcluster.Cluster, volume string) {
-	t.Helper()
-	_, err := c.Client.Secrets.CreateSecret(t.Context(), &warrenv1.CreateSecretRequest{
-		Spec:  &warrenv1.SecretSpec{Kind: warrenv1.SecretKind_SECRET_KIND_SECRET, Name: "passphrase", ForBackups: true},
-		Value: []byte("correct horse battery staple"),
-	})
-	if err == nil {
-		_, err = c.Client.Schedules.CreateSchedule(t.Context(), &warrenv1.CreateScheduleRequest{Spec: &warrenv1.ScheduleSpec{
-			Name: "backup", Cron: "@yearly", Action: &warrenv1.ScheduleSpec_VolumeBackup{VolumeBackup: &warrenv1.ScheduledVolumeBackup{
-				Volume: volume, Backup: &warrenv1.ScheduledBackup{To: t.TempDir(), PassphraseSecret: "passphrase"},
-			}},
-		}})
-	}
-	if err == nil {
-		_, err = c.Client.Schedules.RunSchedule(t.Context(), &warrenv1.RunScheduleRequest{Name: "backup"})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-}
