@@ -91,7 +91,7 @@ func (u StackUser) CheckRequest(s state.Snapshot, message any) error {
 		return u.checkStack(r.GetName())
 	case *warrenv1.WatchStackRequest:
 		return u.checkStack(r.GetName())
-	case *warrenv1.PlanStackBackupRequest, *warrenv1.BackUpStackRequest, *warrenv1.ListStackBackupsRequest,
+	case *warrenv1.DryRunStackBackupRequest, *warrenv1.BackUpStackRequest, *warrenv1.ListStackBackupsRequest,
 		*warrenv1.RestoreStackRequest, *warrenv1.CopyFromBackupRequest: // CheckBackupSource refuses other sources
 		return u.checkStack(r.(interface{ GetStack() string }).GetStack())
 	case *warrenv1.UploadStackValueRequest:

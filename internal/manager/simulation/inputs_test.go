@@ -55,7 +55,7 @@ func TestControlLoopsReactToDeclaredInputs(t *testing.T) {
 		mirrored[0], mirrored[1], logs[0], logs[1],
 		&warrenv1.Network{Meta: &warrenv1.Meta{Id: "back"}, Spec: &warrenv1.NetworkSpec{Name: "back", Internal: true}},
 		&warrenv1.FloatingAddress{Meta: &warrenv1.Meta{Id: "192.0.2.10"}},
-		&warrenv1.Stack{Meta: &warrenv1.Meta{Id: "shop"}},
+		&warrenv1.Stack{Meta: &warrenv1.Meta{Id: "shop"}, Restore: &warrenv1.StackRestore{WholeStack: true}},
 		&warrenv1.StackDeploy{Meta: &warrenv1.Meta{Id: "shop/1"}, Stack: "shop", Spec: &warrenv1.StackSpec{
 			Secrets: []*warrenv1.StackSecret{{Spec: &warrenv1.SecretSpec{Name: "password"}, Version: 1}},
 		}},

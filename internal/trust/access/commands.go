@@ -145,7 +145,7 @@ var commands = map[string][]string{
 	"MoveRoute":           {"route move"},
 	"MoveVolume":          {"volume move"},
 	"PauseRollout":        {"service pause"},
-	"PlanStackBackup":     {"stack backup"},
+	"DryRunStackBackup":   {"stack backup"},
 	"PromoteRollout":      {"service promote"},
 	"PruneImages":         {"system prune"},
 	"PruneVolumes":        {"volume prune"},

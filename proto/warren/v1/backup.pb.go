@@ -599,27 +599,27 @@ func (x *TestBackupTargetResponse) GetWarnings() []string {
 	return nil
 }
 
-type PlanStackBackupRequest struct {
+type DryRunStackBackupRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Stack         string                 `protobuf:"bytes,1,opt,name=stack,proto3" json:"stack,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *PlanStackBackupRequest) Reset() {
-	*x = PlanStackBackupRequest{}
+func (x *DryRunStackBackupRequest) Reset() {
+	*x = DryRunStackBackupRequest{}
 	mi := &file_warren_v1_backup_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *PlanStackBackupRequest) String() string {
+func (x *DryRunStackBackupRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*PlanStackBackupRequest) ProtoMessage() {}
+func (*DryRunStackBackupRequest) ProtoMessage() {}
 
-func (x *PlanStackBackupRequest) ProtoReflect() protoreflect.Message {
+func (x *DryRunStackBackupRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_warren_v1_backup_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -631,19 +631,19 @@ func (x *PlanStackBackupRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use PlanStackBackupRequest.ProtoReflect.Descriptor instead.
-func (*PlanStackBackupRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use DryRunStackBackupRequest.ProtoReflect.Descriptor instead.
+func (*DryRunStackBackupRequest) Descriptor() ([]byte, []int) {
 	return file_warren_v1_backup_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *PlanStackBackupRequest) GetStack() string {
+func (x *DryRunStackBackupRequest) GetStack() string {
 	if x != nil {
 		return x.Stack
 	}
 	return ""
 }
 
-type PlanStackBackupResponse struct {
+type DryRunStackBackupResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Parts         []*BackupPart          `protobuf:"bytes,1,rep,name=parts,proto3" json:"parts,omitempty"`
 	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
@@ -651,20 +651,20 @@ type PlanStackBackupResponse struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *PlanStackBackupResponse) Reset() {
-	*x = PlanStackBackupResponse{}
+func (x *DryRunStackBackupResponse) Reset() {
+	*x = DryRunStackBackupResponse{}
 	mi := &file_warren_v1_backup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *PlanStackBackupResponse) String() string {
+func (x *DryRunStackBackupResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*PlanStackBackupResponse) ProtoMessage() {}
+func (*DryRunStackBackupResponse) ProtoMessage() {}
 
-func (x *PlanStackBackupResponse) ProtoReflect() protoreflect.Message {
+func (x *DryRunStackBackupResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_warren_v1_backup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -676,19 +676,19 @@ func (x *PlanStackBackupResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use PlanStackBackupResponse.ProtoReflect.Descriptor instead.
-func (*PlanStackBackupResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use DryRunStackBackupResponse.ProtoReflect.Descriptor instead.
+func (*DryRunStackBackupResponse) Descriptor() ([]byte, []int) {
 	return file_warren_v1_backup_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *PlanStackBackupResponse) GetParts() []*BackupPart {
+func (x *DryRunStackBackupResponse) GetParts() []*BackupPart {
 	if x != nil {
 		return x.Parts
 	}
 	return nil
 }
 
-func (x *PlanStackBackupResponse) GetWarnings() []string {
+func (x *DryRunStackBackupResponse) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
 	}
@@ -1539,14 +1539,14 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"\x05stack\x18\x02 \x01(\tB\r\xbaH\x04r\x02\x18>ҥ\x19\x02\b\x05R\x05stack\x12)\n" +
 	"\bschedule\x18\x03 \x01(\tB\r\xbaH\x04r\x02\x182ҥ\x19\x02\b\x05R\bschedule\"6\n" +
 	"\x18TestBackupTargetResponse\x12\x1a\n" +
-	"\bwarnings\x18\x01 \x03(\tR\bwarnings\"i\n" +
-	"\x16PlanStackBackupRequest\x12O\n" +
-	"\x05stack\x18\x01 \x01(\tB9\xbaH\x1br\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\x05stack\"b\n" +
-	"\x17PlanStackBackupResponse\x12+\n" +
+	"\bwarnings\x18\x01 \x03(\tR\bwarnings\"n\n" +
+	"\x18DryRunStackBackupRequest\x12R\n" +
+	"\x05stack\x18\x01 \x01(\tB<\xbaH\x1e\xc8\x01\x01r\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\x05stack\"d\n" +
+	"\x19DryRunStackBackupResponse\x12+\n" +
 	"\x05parts\x18\x01 \x03(\v2\x15.warren.v1.BackupPartR\x05parts\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x90\x01\n" +
-	"\x12BackUpStackRequest\x12O\n" +
-	"\x05stack\x18\x01 \x01(\tB9\xbaH\x1br\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\x05stack\x12)\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x93\x01\n" +
+	"\x12BackUpStackRequest\x12R\n" +
+	"\x05stack\x18\x01 \x01(\tB<\xbaH\x1e\xc8\x01\x01r\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\x05stack\x12)\n" +
 	"\bschedule\x18\x02 \x01(\tB\r\xbaH\x04r\x02\x182ҥ\x19\x02\b\x05R\bschedule\"l\n" +
 	"\x0eBackupProgress\x12\x1a\n" +
 	"\bactivity\x18\x01 \x01(\tR\bactivity\x12\x1d\n" +
@@ -1556,9 +1556,9 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"totalBytes\"|\n" +
 	"\x13BackUpStackResponse\x125\n" +
 	"\bprogress\x18\x01 \x01(\v2\x19.warren.v1.BackupProgressR\bprogress\x12.\n" +
-	"\x06backup\x18\x02 \x01(\v2\x16.warren.v1.StackBackupR\x06backup\"\xfb\x01\n" +
-	"\x17ListStackBackupsRequest\x12O\n" +
-	"\x05stack\x18\x01 \x01(\tB9\xbaH\x1br\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\x05stack\x123\n" +
+	"\x06backup\x18\x02 \x01(\v2\x16.warren.v1.StackBackupR\x06backup\"\xfe\x01\n" +
+	"\x17ListStackBackupsRequest\x12R\n" +
+	"\x05stack\x18\x01 \x01(\tB<\xbaH\x1e\xc8\x01\x01r\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\x05stack\x123\n" +
 	"\x04from\x18\x02 \x01(\v2\x17.warren.v1.BackupSourceB\x06ҥ\x19\x02\b\x05R\x04from\x12+\n" +
 	"\tpage_size\x18\x03 \x01(\rB\x0e\xbaH\x05*\x03\x18\xe8\aҥ\x19\x02\b\x05R\bpageSize\x12-\n" +
 	"\n" +
@@ -1566,9 +1566,9 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"\x18ListStackBackupsResponse\x120\n" +
 	"\abackups\x18\x01 \x03(\v2\x16.warren.v1.StackBackupR\abackups\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xd6\x02\n" +
-	"\x13RestoreStackRequest\x12O\n" +
-	"\x05stack\x18\x01 \x01(\tB9\xbaH\x1br\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\x05stack\x127\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xd9\x02\n" +
+	"\x13RestoreStackRequest\x12R\n" +
+	"\x05stack\x18\x01 \x01(\tB<\xbaH\x1e\xc8\x01\x01r\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\x05stack\x127\n" +
 	"\x06backup\x18\x02 \x01(\v2\x17.warren.v1.BackupChoiceB\x06ҥ\x19\x02\b\x05R\x06backup\x12\x1f\n" +
 	"\adry_run\x18\x03 \x01(\bB\x06ҥ\x19\x02\b\x05R\x06dryRun\x12#\n" +
 	"\tdata_only\x18\x04 \x01(\bB\x06ҥ\x19\x02\b\x05R\bdataOnly\x12&\n" +
@@ -1585,9 +1585,9 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"\x04done\x18\a \x01(\bR\x04done\x12\x1f\n" +
 	"\vundo_backup\x18\b \x01(\tR\n" +
 	"undoBackup\x12'\n" +
-	"\x0fpaused_schedule\x18\t \x01(\tR\x0epausedSchedule\"\x91\x02\n" +
-	"\x15CopyFromBackupRequest\x12O\n" +
-	"\x05stack\x18\x01 \x01(\tB9\xbaH\x1br\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\x05stack\x127\n" +
+	"\x0fpaused_schedule\x18\t \x01(\tR\x0epausedSchedule\"\x94\x02\n" +
+	"\x15CopyFromBackupRequest\x12R\n" +
+	"\x05stack\x18\x01 \x01(\tB<\xbaH\x1e\xc8\x01\x01r\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\x05stack\x127\n" +
 	"\x06backup\x18\x02 \x01(\v2\x17.warren.v1.BackupChoiceB\x06ҥ\x19\x02\b\x05R\x06backup\x12&\n" +
 	"\x06volume\x18\x03 \x01(\tB\x0e\xbaH\x05r\x03\x18\xff\x01ҥ\x19\x02\b\x05R\x06volume\x12\"\n" +
 	"\x04node\x18\x04 \x01(\tB\x0e\xbaH\x05r\x03\x18\xfd\x01ҥ\x19\x02\b\x05R\x04node\x12\"\n" +
@@ -1607,12 +1607,12 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"FilesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\xd5\x05\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\xdb\x05\n" +
 	"\rBackupService\x12g\n" +
 	"\x10TestBackupTarget\x12\".warren.v1.TestBackupTargetRequest\x1a#.warren.v1.TestBackupTargetResponse\"\n" +
 	"ʥ\x19\x06\n" +
-	"\x02\x02\x03\x18\x01\x12f\n" +
-	"\x0fPlanStackBackup\x12!.warren.v1.PlanStackBackupRequest\x1a\".warren.v1.PlanStackBackupResponse\"\fʥ\x19\x05\n" +
+	"\x02\x02\x03\x18\x01\x12l\n" +
+	"\x11DryRunStackBackup\x12#.warren.v1.DryRunStackBackupRequest\x1a$.warren.v1.DryRunStackBackupResponse\"\fʥ\x19\x05\n" +
 	"\x03\x02\x03\a\x90\x02\x01\x12[\n" +
 	"\vBackUpStack\x12\x1d.warren.v1.BackUpStackRequest\x1a\x1e.warren.v1.BackUpStackResponse\"\vʥ\x19\a\n" +
 	"\x03\x02\x03\a\x18\x010\x01\x12f\n" +
@@ -1639,33 +1639,33 @@ func file_warren_v1_backup_proto_rawDescGZIP() []byte {
 
 var file_warren_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_warren_v1_backup_proto_goTypes = []any{
-	(*StackBackup)(nil),              // 0: warren.v1.StackBackup
-	(*BackupPart)(nil),               // 1: warren.v1.BackupPart
-	(*BackupSource)(nil),             // 2: warren.v1.BackupSource
-	(*BackupChoice)(nil),             // 3: warren.v1.BackupChoice
-	(*TestBackupTargetRequest)(nil),  // 4: warren.v1.TestBackupTargetRequest
-	(*TestBackupTargetResponse)(nil), // 5: warren.v1.TestBackupTargetResponse
-	(*PlanStackBackupRequest)(nil),   // 6: warren.v1.PlanStackBackupRequest
-	(*PlanStackBackupResponse)(nil),  // 7: warren.v1.PlanStackBackupResponse
-	(*BackUpStackRequest)(nil),       // 8: warren.v1.BackUpStackRequest
-	(*BackupProgress)(nil),           // 9: warren.v1.BackupProgress
-	(*BackUpStackResponse)(nil),      // 10: warren.v1.BackUpStackResponse
-	(*ListStackBackupsRequest)(nil),  // 11: warren.v1.ListStackBackupsRequest
-	(*ListStackBackupsResponse)(nil), // 12: warren.v1.ListStackBackupsResponse
-	(*RestoreStackRequest)(nil),      // 13: warren.v1.RestoreStackRequest
-	(*RestoreStackResponse)(nil),     // 14: warren.v1.RestoreStackResponse
-	(*CopyFromBackupRequest)(nil),    // 15: warren.v1.CopyFromBackupRequest
-	(*CopyFromBackupResponse)(nil),   // 16: warren.v1.CopyFromBackupResponse
-	(*ReadBackupFolderRequest)(nil),  // 17: warren.v1.ReadBackupFolderRequest
-	(*ReadBackupFolderResponse)(nil), // 18: warren.v1.ReadBackupFolderResponse
-	nil,                              // 19: warren.v1.StackBackup.BlobsEntry
-	nil,                              // 20: warren.v1.ReadBackupFolderResponse.FilesEntry
-	(*timestamppb.Timestamp)(nil),    // 21: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 22: google.protobuf.Duration
-	(*VolumeSpec)(nil),               // 23: warren.v1.VolumeSpec
-	(BackupMethod)(0),                // 24: warren.v1.BackupMethod
-	(*S3Settings)(nil),               // 25: warren.v1.S3Settings
-	(*DeployStackResponse)(nil),      // 26: warren.v1.DeployStackResponse
+	(*StackBackup)(nil),               // 0: warren.v1.StackBackup
+	(*BackupPart)(nil),                // 1: warren.v1.BackupPart
+	(*BackupSource)(nil),              // 2: warren.v1.BackupSource
+	(*BackupChoice)(nil),              // 3: warren.v1.BackupChoice
+	(*TestBackupTargetRequest)(nil),   // 4: warren.v1.TestBackupTargetRequest
+	(*TestBackupTargetResponse)(nil),  // 5: warren.v1.TestBackupTargetResponse
+	(*DryRunStackBackupRequest)(nil),  // 6: warren.v1.DryRunStackBackupRequest
+	(*DryRunStackBackupResponse)(nil), // 7: warren.v1.DryRunStackBackupResponse
+	(*BackUpStackRequest)(nil),        // 8: warren.v1.BackUpStackRequest
+	(*BackupProgress)(nil),            // 9: warren.v1.BackupProgress
+	(*BackUpStackResponse)(nil),       // 10: warren.v1.BackUpStackResponse
+	(*ListStackBackupsRequest)(nil),   // 11: warren.v1.ListStackBackupsRequest
+	(*ListStackBackupsResponse)(nil),  // 12: warren.v1.ListStackBackupsResponse
+	(*RestoreStackRequest)(nil),       // 13: warren.v1.RestoreStackRequest
+	(*RestoreStackResponse)(nil),      // 14: warren.v1.RestoreStackResponse
+	(*CopyFromBackupRequest)(nil),     // 15: warren.v1.CopyFromBackupRequest
+	(*CopyFromBackupResponse)(nil),    // 16: warren.v1.CopyFromBackupResponse
+	(*ReadBackupFolderRequest)(nil),   // 17: warren.v1.ReadBackupFolderRequest
+	(*ReadBackupFolderResponse)(nil),  // 18: warren.v1.ReadBackupFolderResponse
+	nil,                               // 19: warren.v1.StackBackup.BlobsEntry
+	nil,                               // 20: warren.v1.ReadBackupFolderResponse.FilesEntry
+	(*timestamppb.Timestamp)(nil),     // 21: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 22: google.protobuf.Duration
+	(*VolumeSpec)(nil),                // 23: warren.v1.VolumeSpec
+	(BackupMethod)(0),                 // 24: warren.v1.BackupMethod
+	(*S3Settings)(nil),                // 25: warren.v1.S3Settings
+	(*DeployStackResponse)(nil),       // 26: warren.v1.DeployStackResponse
 }
 var file_warren_v1_backup_proto_depIdxs = []int32{
 	21, // 0: warren.v1.StackBackup.at:type_name -> google.protobuf.Timestamp
@@ -1678,7 +1678,7 @@ var file_warren_v1_backup_proto_depIdxs = []int32{
 	21, // 7: warren.v1.BackupChoice.at:type_name -> google.protobuf.Timestamp
 	2,  // 8: warren.v1.BackupChoice.from:type_name -> warren.v1.BackupSource
 	2,  // 9: warren.v1.TestBackupTargetRequest.target:type_name -> warren.v1.BackupSource
-	1,  // 10: warren.v1.PlanStackBackupResponse.parts:type_name -> warren.v1.BackupPart
+	1,  // 10: warren.v1.DryRunStackBackupResponse.parts:type_name -> warren.v1.BackupPart
 	9,  // 11: warren.v1.BackUpStackResponse.progress:type_name -> warren.v1.BackupProgress
 	0,  // 12: warren.v1.BackUpStackResponse.backup:type_name -> warren.v1.StackBackup
 	2,  // 13: warren.v1.ListStackBackupsRequest.from:type_name -> warren.v1.BackupSource
@@ -1692,14 +1692,14 @@ var file_warren_v1_backup_proto_depIdxs = []int32{
 	0,  // 21: warren.v1.CopyFromBackupResponse.backup:type_name -> warren.v1.StackBackup
 	20, // 22: warren.v1.ReadBackupFolderResponse.files:type_name -> warren.v1.ReadBackupFolderResponse.FilesEntry
 	4,  // 23: warren.v1.BackupService.TestBackupTarget:input_type -> warren.v1.TestBackupTargetRequest
-	6,  // 24: warren.v1.BackupService.PlanStackBackup:input_type -> warren.v1.PlanStackBackupRequest
+	6,  // 24: warren.v1.BackupService.DryRunStackBackup:input_type -> warren.v1.DryRunStackBackupRequest
 	8,  // 25: warren.v1.BackupService.BackUpStack:input_type -> warren.v1.BackUpStackRequest
 	11, // 26: warren.v1.BackupService.ListStackBackups:input_type -> warren.v1.ListStackBackupsRequest
 	13, // 27: warren.v1.BackupService.RestoreStack:input_type -> warren.v1.RestoreStackRequest
 	15, // 28: warren.v1.BackupService.CopyFromBackup:input_type -> warren.v1.CopyFromBackupRequest
 	17, // 29: warren.v1.BackupService.ReadBackupFolder:input_type -> warren.v1.ReadBackupFolderRequest
 	5,  // 30: warren.v1.BackupService.TestBackupTarget:output_type -> warren.v1.TestBackupTargetResponse
-	7,  // 31: warren.v1.BackupService.PlanStackBackup:output_type -> warren.v1.PlanStackBackupResponse
+	7,  // 31: warren.v1.BackupService.DryRunStackBackup:output_type -> warren.v1.DryRunStackBackupResponse
 	10, // 32: warren.v1.BackupService.BackUpStack:output_type -> warren.v1.BackUpStackResponse
 	12, // 33: warren.v1.BackupService.ListStackBackups:output_type -> warren.v1.ListStackBackupsResponse
 	14, // 34: warren.v1.BackupService.RestoreStack:output_type -> warren.v1.RestoreStackResponse

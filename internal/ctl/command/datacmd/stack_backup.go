@@ -79,7 +79,7 @@ func (c *StackBackupSave) Run(ctx context.Context, s *command.Session) error {
 func (c *StackBackupSave) showPlan(ctx context.Context, s *command.Session) error {
 	ctx, cancel := context.WithTimeout(ctx, targetTimeout)
 	defer cancel()
-	plan, err := s.Backups.PlanStackBackup(ctx, &warrenv1.PlanStackBackupRequest{Stack: c.Stack})
+	plan, err := s.Backups.DryRunStackBackup(ctx, &warrenv1.DryRunStackBackupRequest{Stack: c.Stack})
 	if err != nil {
 		return err
 	}

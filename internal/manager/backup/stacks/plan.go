@@ -15,12 +15,12 @@ import (
 const planTime = 2 * time.Minute
 
 // Plan returns what a backup of a stack would contain. Data that cannot be reached now gets a warning.
-func (r *Runner) Plan(ctx context.Context, stack string) *warrenv1.PlanStackBackupResponse {
+func (r *Runner) Plan(ctx context.Context, stack string) *warrenv1.DryRunStackBackupResponse {
 	ctx, cancel := context.WithTimeout(ctx, planTime)
 	defer cancel()
 	s := r.o.Store.Snapshot()
 	parts, warnings := stackdata.Of(s, stack)
-	res := &warrenv1.PlanStackBackupResponse{}
+	res := &warrenv1.DryRunStackBackupResponse{}
 	var asked []stackdata.Part
 	for _, p := range parts {
 		res.Parts = append(res.Parts, p.BackupPart)

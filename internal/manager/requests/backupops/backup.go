@@ -21,8 +21,8 @@ import (
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
-// PlanStackBackup implements warrenv1connect.BackupServiceHandler.
-func (h *Handler) PlanStackBackup(ctx context.Context, req *warrenv1.PlanStackBackupRequest) (*warrenv1.PlanStackBackupResponse, error) {
+// DryRunStackBackup implements warrenv1connect.BackupServiceHandler.
+func (h *Handler) DryRunStackBackup(ctx context.Context, req *warrenv1.DryRunStackBackupRequest) (*warrenv1.DryRunStackBackupResponse, error) {
 	if _, err := stackops.FindStack(h.Store.Snapshot(), req.GetStack()); err != nil {
 		return nil, err
 	}

@@ -27,9 +27,9 @@ const (
 	// BackupServiceTestBackupTargetProcedure is the procedure name of the BackupService's
 	// TestBackupTarget RPC.
 	BackupServiceTestBackupTargetProcedure = "/warren.v1.BackupService/TestBackupTarget"
-	// BackupServicePlanStackBackupProcedure is the procedure name of the BackupService's
-	// PlanStackBackup RPC.
-	BackupServicePlanStackBackupProcedure = "/warren.v1.BackupService/PlanStackBackup"
+	// BackupServiceDryRunStackBackupProcedure is the procedure name of the BackupService's
+	// DryRunStackBackup RPC.
+	BackupServiceDryRunStackBackupProcedure = "/warren.v1.BackupService/DryRunStackBackup"
 	// BackupServiceBackUpStackProcedure is the procedure name of the BackupService's BackUpStack RPC.
 	BackupServiceBackUpStackProcedure = "/warren.v1.BackupService/BackUpStack"
 	// BackupServiceListStackBackupsProcedure is the procedure name of the BackupService's
@@ -53,11 +53,11 @@ var (
 			Procedure:  BackupServiceTestBackupTargetProcedure,
 		}
 	})
-	backupServicePlanStackBackupSpec = sync.OnceValue(func() connect.Spec {
+	backupServiceDryRunStackBackupSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType:       connect.StreamTypeUnary,
-			Schema:           v1.File_warren_v1_backup_proto.Services().ByName("BackupService").Methods().ByName("PlanStackBackup"),
-			Procedure:        BackupServicePlanStackBackupProcedure,
+			Schema:           v1.File_warren_v1_backup_proto.Services().ByName("BackupService").Methods().ByName("DryRunStackBackup"),
+			Procedure:        BackupServiceDryRunStackBackupProcedure,
 			IdempotencyLevel: connect.IdempotencyNoSideEffects,
 		}
 	})
@@ -103,7 +103,7 @@ type BackupServiceClient interface {
 	// Checks that the leader can write, read and delete a file in a target.
 	TestBackupTarget(context.Context, *v1.TestBackupTargetRequest) (*v1.TestBackupTargetResponse, error)
 	// Returns what a backup would contain, and how each part would be made consistent.
-	PlanStackBackup(context.Context, *v1.PlanStackBackupRequest) (*v1.PlanStackBackupResponse, error)
+	DryRunStackBackup(context.Context, *v1.DryRunStackBackupRequest) (*v1.DryRunStackBackupResponse, error)
 	// Starts a run of the stack's backup schedule, and sends its progress. The run continues if the
 	// caller disconnects.
 	BackUpStack(context.Context, *v1.BackUpStackRequest) (BackupServiceBackUpStackClientStream, error)
@@ -212,7 +212,7 @@ type BackupServiceHandler interface {
 	// Checks that the leader can write, read and delete a file in a target.
 	TestBackupTarget(context.Context, *v1.TestBackupTargetRequest) (*v1.TestBackupTargetResponse, error)
 	// Returns what a backup would contain, and how each part would be made consistent.
-	PlanStackBackup(context.Context, *v1.PlanStackBackupRequest) (*v1.PlanStackBackupResponse, error)
+	DryRunStackBackup(context.Context, *v1.DryRunStackBackupRequest) (*v1.DryRunStackBackupResponse, error)
 	// Starts a run of the stack's backup schedule, and sends its progress. The run continues if the
 	// caller disconnects.
 	BackUpStack(context.Context, *v1.BackUpStackRequest, BackupServiceBackUpStackServerStream) error
@@ -232,7 +232,7 @@ func RegisterBackupServiceHandler(server *connect.Server, svc BackupServiceHandl
 	adapter := backupServiceHandler{svc: svc}
 	server.Register(
 		connect.Method{Spec: backupServiceTestBackupTargetSpec(), Handler: adapter.testBackupTarget},
-		connect.Method{Spec: backupServicePlanStackBackupSpec(), Handler: adapter.planStackBackup},
+		connect.Method{Spec: backupServiceDryRunStackBackupSpec(), Handler: adapter.dryRunStackBackup},
 		connect.Method{Spec: backupServiceBackUpStackSpec(), Handler: adapter.backUpStack},
 		connect.Method{Spec: backupServiceListStackBackupsSpec(), Handler: adapter.listStackBackups},
 		connect.Method{Spec: backupServiceRestoreStackSpec(), Handler: adapter.restoreStack},
@@ -312,8 +312,8 @@ func (UnimplementedBackupServiceHandler) TestBackupTarget(context.Context, *v1.T
 	return nil, connect.NewError(connect.CodeUnimplemented, "warren.v1.BackupService.TestBackupTarget is not implemented")
 }
 
-func (UnimplementedBackupServiceHandler) PlanStackBackup(context.Context, *v1.PlanStackBackupRequest) (*v1.PlanStackBackupResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, "warren.v1.BackupService.PlanStackBackup is not implemented")
+func (UnimplementedBackupServiceHandler) DryRunStackBackup(context.Context, *v1.DryRunStackBackupRequest) (*v1.DryRunStackBackupResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "warren.v1.BackupService.DryRunStackBackup is not implemented")
 }
 
 func (UnimplementedBackupServiceHandler) BackUpStack(context.Context, *v1.BackUpStackRequest, BackupServiceBackUpStackServerStream) error {
@@ -348,9 +348,9 @@ func (c *backupServiceClient) TestBackupTarget(ctx context.Context, req *v1.Test
 	return &res, nil
 }
 
-func (c *backupServiceClient) PlanStackBackup(ctx context.Context, req *v1.PlanStackBackupRequest) (*v1.PlanStackBackupResponse, error) {
-	var res v1.PlanStackBackupResponse
-	if err := c.client.CallUnary(ctx, backupServicePlanStackBackupSpec(), req, &res); err != nil {
+func (c *backupServiceClient) DryRunStackBackup(ctx context.Context, req *v1.DryRunStackBackupRequest) (*v1.DryRunStackBackupResponse, error) {
+	var res v1.DryRunStackBackupResponse
+	if err := c.client.CallUnary(ctx, backupServiceDryRunStackBackupSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -410,12 +410,12 @@ func (h backupServiceHandler) testBackupTarget(ctx context.Context, _ connect.Sp
 	return stream.Send(res)
 }
 
-func (h backupServiceHandler) planStackBackup(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
-	var req v1.PlanStackBackupRequest
+func (h backupServiceHandler) dryRunStackBackup(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.DryRunStackBackupRequest
 	if err := stream.Receive(&req); err != nil {
 		return err
 	}
-	res, err := h.svc.PlanStackBackup(ctx, &req)
+	res, err := h.svc.DryRunStackBackup(ctx, &req)
 	if err != nil {
 		return err
 	}
