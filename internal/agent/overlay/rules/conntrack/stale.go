@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 
 	"github.com/cuemby/warren/internal/agent/overlay/rules/traffic"
 )
@@ -85,11 +86,11 @@ func (s staleFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 func (s staleFilter) match(known *traffic.Facts, flow *netlink.ConntrackFlow) bool {
 	from, to := address(flow.Forward.SrcIP), address(flow.Forward.DstIP)
 	answers, answered := address(flow.Reverse.SrcIP), address(flow.Reverse.DstIP)
-	for _, end := range []netip.Addr{s.node.OverlayAddr(from), answers} {
-		nobody := s.node.Subnet.Contains(end) && end != s.node.Addr && known.Members[end] == nil
-		if s.dead[end] || nobody {
-			return true
-		}
+	gone := func(end netip.Addr) bool {
+		return s.dead[end] || s.node.Subnet.Contains(end) && end != s.node.Addr && known.Members[end] == nil
+	}
+	if gone(s.node.OverlayAddr(from)) || gone(answers) && (to == answers || !closed(flow)) {
+		return true
 	}
 	fixed, toFixed := known.Fixed[traffic.FixedPair{Task: from, Addr: to}]
 	if task := known.Members[s.node.OverlayAddr(from)]; task != nil && task.Internal {
@@ -117,6 +118,14 @@ func (s staleFilter) match(known *traffic.Facts, flow *netlink.ConntrackFlow) bo
 		return !slices.Contains(known.Targets(traffic.NodePort{Addr: to, Port: port}).All, target)
 	}
 	return false
+}
+
+// closed reports whether both sides have closed a TCP connection. If the client uses its port again, the
+// kernel replaces the entry by itself, and often gives the new one the same id (nf_ct_get_id). So the
+// deletion of a closed connection to a service could hit a new one that leads to another task.
+func closed(flow *netlink.ConntrackFlow) bool {
+	tcp, ok := flow.ProtoInfo.(*netlink.ProtoInfoTCP)
+	return ok && tcp.State == nl.TCP_CONNTRACK_TIME_WAIT
 }
 
 func address(ip net.IP) netip.Addr {
