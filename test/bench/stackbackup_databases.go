@@ -5,6 +5,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"os"
 	"path"
 	"strconv"
 	"strings"
@@ -36,12 +37,18 @@ func measureDatabaseBackups(ctx context.Context, b *bench, l *backupLab) error {
 		if err != nil {
 			return err
 		}
+		if warnings := backup.GetWarnings(); len(warnings) > 0 { // such as about writes during the pause
+			return fmt.Errorf("backup %d: %q", round+1, warnings)
+		}
 		var checks errgroup.Group
 		for database, count := range transactions {
 			checks.Go(func() error { return l.checkDatabase(ctx, backup, database, count) })
 		}
 		if err := checks.Wait(); err != nil {
-			return fmt.Errorf("backup %d: %w", round+1, err)
+			// The failure may be too rare to repeat.
+			kept := "build/failed-backup-" + backup.GetId()
+			err = errors.Join(err, os.CopyFS(kept, os.DirFS(l.Bucket())))
+			return fmt.Errorf("backup %d, whose bucket is kept in %s: %w", round+1, kept, err)
 		}
 		pauses = append(pauses, backup.GetPause().AsDuration())
 	}
