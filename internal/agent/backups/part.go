@@ -178,6 +178,9 @@ func (p *part) updateCopy(request localcopy.Request) error {
 	r, err := p.ask(request)
 	p.result.SizeBytes = r.Size
 	p.done.Store(r.Changed)
+	if err == nil && r.Disturbed != "" {
+		return p.disturbed(r.Disturbed)
+	}
 	if !r.NoRoom {
 		return err
 	}
@@ -186,6 +189,17 @@ func (p *part) updateCopy(request localcopy.Request) error {
 		err = fmt.Errorf("it needs %s, and may use %s", units.BytesSize(float64(r.Needed)), units.BytesSize(float64(r.Free)))
 	}
 	return finalError{fmt.Errorf("the node has no room for a local copy in %s (%w): free some space, %s", p.Copies.dir, err, otherWays)}
+}
+
+// disturbed handles a change during the pause. Only a node's own folders may have other writers than tasks.
+func (p *part) disturbed(path string) error {
+	problem := fmt.Sprintf("%q has changed during the pause, so the files may not be of the same moment", path)
+	if id := p.volumeID(); id == "" || p.Volumes.NodePath(id) != "" {
+		p.warn(problem)
+		return nil
+	}
+	return fmt.Errorf("%s: stop the program of the node that writes there, "+
+		"or mark plain files with `x-warren: {backup: files}`", problem)
 }
 
 func (p *part) close() {

@@ -52,6 +52,8 @@ type Result struct {
 	Size, Changed int64
 	// Needed is the additional room for the copy, and Free is the room that it may use.
 	Needed, Free int64
+	// Disturbed is a path that has changed during Complete. The copy is then of no single moment.
+	Disturbed string
 	// NoRoom means that the request has failed because the copy does not fit.
 	NoRoom         bool
 	Warning, Error string

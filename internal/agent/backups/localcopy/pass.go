@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cuemby/warren/internal/texts"
 )
 
 // pass makes the copy equal to the source. It changes nothing that is equal already, so that restic
@@ -76,9 +78,7 @@ func (p *pass) visit(ctx context.Context, from, to *file) error {
 	if from.kind() == unix.S_IFREG {
 		p.Size += from.Size
 	}
-	if p.frozen && from.Ctim.Nano() > p.started.UnixNano() && from.Ctim.Nano() <= time.Now().UnixNano() {
-		p.Warning = "a program outside the tasks has changed files during the pause, so they may not be of the same moment"
-	}
+	p.noticeWriter(from)
 	source := from.fingerprint()
 	copied, equal := p.old.find(source)
 	if equal && p.index != nil && !from.linked() && from.kind() != unix.S_IFDIR {
@@ -109,6 +109,13 @@ func (p *pass) visit(ctx context.Context, from, to *file) error {
 		p.next = append(p.next, pair{source: ownership(from, to)})
 	}
 	return nil
+}
+
+// noticeWriter records a file that has changed although no program should write.
+func (p *pass) noticeWriter(f *file) {
+	if changed := f.Ctim.Nano(); p.frozen && changed > p.started.UnixNano() && changed <= time.Now().UnixNano() {
+		p.Disturbed = texts.Shorten("."+f.path, 200)
+	}
 }
 
 // ownership is in the index if all hard links of `to` are copies of `from`. Without this entry, a
@@ -153,6 +160,9 @@ func (p *pass) refresh(ctx context.Context, from, to *file, unchanged bool) (set
 		var stable bool
 		stable, err = p.copyContent(ctx, source, target, from, to)
 		settled = settled && stable
+		if afterwards := (&file{dir: source, path: from.path}); p.frozen && afterwards.stat() == nil {
+			p.noticeWriter(afterwards)
+		}
 	}
 	if err == nil {
 		err = copyMetadata(source, target, from, to)
