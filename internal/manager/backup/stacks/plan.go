@@ -3,11 +3,14 @@ package stacks
 import (
 	"context"
 	"fmt"
+	"path"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/cuemby/warren/internal/manager/backup/content"
 	"github.com/cuemby/warren/internal/manager/rules/stackdata"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -44,8 +47,22 @@ func (r *Runner) Plan(ctx context.Context, stack string) *warrenv1.DryRunStackBa
 		})
 	}
 	asking.Wait()
-	res.Warnings = slices.Concat(warnings, slices.Concat(ofNodes...))
+	res.Warnings = slices.Concat(warnings, slices.Concat(ofNodes...), unsafeRecoveries(content.Of(s, stack).GetSpec()))
 	return res
+}
+
+// unsafeRecoveries warns of MariaDB without a backup command. docs/design/backups.md has the reason.
+func unsafeRecoveries(stack *warrenv1.StackSpec) (warnings []string) {
+	for _, spec := range stack.GetServices() {
+		image := path.Base(specs.ImageRepository(spec.GetTask().GetContainer().GetImage()))
+		frozen := func(m *warrenv1.Mount) bool { return specs.BackupMethod(spec, m) == 0 }
+		if image == "mariadb" && len(spec.GetBackup().GetCommand()) == 0 &&
+			slices.ContainsFunc(slices.Collect(specs.WrittenMounts(spec.GetTask())), frozen) {
+			warnings = append(warnings, spec.GetName()+": in rare cases, a busy MariaDB cannot recover from a copy of its files: "+
+				"give it a backup-command, as `warrenctl help backups` shows")
+		}
+	}
+	return warnings
 }
 
 func (n *node) plan(ctx context.Context, o Options) (warnings []string, err error) {
