@@ -11,6 +11,15 @@ import (
 
 func TestStackShowsAgeOfLastBackup(t *testing.T) {
 	c := start(t)
+	_, err := c.Client.Stacks.DeployStack(t.Context(), &warrenv1.DeployStackRequest{Name: "shop", Spec: &warrenv1.StackSpec{
+		Services: []*warrenv1.ServiceSpec{{
+			Name: "shop_saved", Task: &warrenv1.TaskSpec{Container: &warrenv1.ContainerSpec{Image: "app:1"}},
+			Mode: &warrenv1.ServiceSpec_Replicated{Replicated: &warrenv1.ReplicatedMode{Replicas: 1}},
+		}},
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
 	b := open(t, c.Client)
 	b.visit("/stacks/shop")
 	b.sees("Last good backup: none")
