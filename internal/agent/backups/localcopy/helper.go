@@ -35,7 +35,7 @@ type Job struct {
 // Request is what the helper process does next. Each request fails if the source has been replaced.
 type Request byte
 
-// The requests.
+// The requests that the agent sends to the helper process.
 const (
 	Check     Request = iota // nothing else
 	Measure                  // count the data, and the room for a copy

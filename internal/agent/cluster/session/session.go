@@ -233,7 +233,7 @@ type Options struct {
 	Addresses Addresses
 	// BackUp makes the node's parts of a stack's backup. It may be nil if the facts lack this feature.
 	BackUp func(context.Context, *warrenv1.BackUpPurpose, transfer.Stream) error
-	// Restores may be nil if BackUp is.
+	// Restores must be set if the field BackUp is set.
 	Restores Restores
 	// Mirrors may be nil.
 	Mirrors Mirrors
