@@ -130,6 +130,7 @@ var shows = map[string][]string{
 	"stack rollback":        {"--dry-run shop", "changes"},
 	"stack backup save":     {"shop", "id", "at"},
 	"stack backup ls":       {"shop", "id", "at"},
+	"stack copy":            {"--dry-run shop staging", "restore"},
 	"stack restore":         {"--dry-run shop", "backup"},
 	"stack quota":           {"", "stack", "quota", "used"},
 	"schedule ls":           {"", "spec", "nextAt"},

@@ -157,6 +157,8 @@ func (m *Manager) newHandler() (handler http.Handler, err error) {
 	if m.traces != nil {
 		options.Tracer = m.traces
 	}
+	m.copies = api.NewCopies(options)
+	m.backupSets.RemoveTemporaries()
 	return api.New(options)
 }
 

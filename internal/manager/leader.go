@@ -38,7 +38,7 @@ func (m *Manager) leaderWork(since time.Time) []leadership.Work {
 	work := []leadership.Work{m.dispatcher.Run, backUp, m.newAlerts().Run, images.Run, m.comparisons.Run, m.membership.TrackReachable}
 	work = append(work, m.membership.RecordElection, m.membership.LeaveFullDisk, m.membership.PassLeadership, m.backupSets.Run)
 	restores := restoreops.Finisher{Write: requests.Writer{Store: m.store, Proposer: m.proposer("restores")}, Exchange: m.exchange}
-	work = append(work, restores.Work())
+	work = append(work, restores.Work(), m.copies.RemoveExpired)
 	needs := loops.Dependencies{
 		NewID: id.New, LeadingSince: since, Build: admission.ThisBuild(), InUse: m.exchange.InUse,
 		Mirrors: m.dispatcher.MirrorReports(),
@@ -64,7 +64,7 @@ func (m *Manager) newBackups() *scheduled.Worker {
 	proposer := m.proposer("backups")
 	return scheduled.New(scheduled.Options{
 		Store: m.store, Proposer: proposer, Secret: m.authority.OpenSecret, Manager: m.identity.ID, Logger: m.logger,
-		Stack:  m.stackBackups.BackUp,
+		Stack: m.stackBackups.BackUp, Rehearse: m.copies.Rehearse,
 		Volume: volumeops.NewBackUp(m.store, proposer, m.exchange),
 		Cluster: func(w io.Writer, s state.Snapshot) error {
 			key, ok := m.authority.ClusterKey()

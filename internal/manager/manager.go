@@ -24,6 +24,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/dispatch/requestcheck"
 	"github.com/cuemby/warren/internal/manager/loops/format"
 	"github.com/cuemby/warren/internal/manager/queries/events"
+	"github.com/cuemby/warren/internal/manager/requests/copyops"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/consensus"
 	"github.com/cuemby/warren/internal/manager/telemetry/metrics"
@@ -73,6 +74,7 @@ type Manager struct {
 	exchange     *relay.Exchange // connects this manager to agents, for calls and backups
 	backupSets   *sets.Store
 	stackBackups *stacks.Runner
+	copies       *copyops.Handler
 	newerImages  *newerimages.Checker
 	comparisons  *requestcheck.Worker
 

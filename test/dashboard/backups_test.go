@@ -1,9 +1,13 @@
 package dashboard
 
 import (
+	"errors"
+	"io"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/test/simcluster"
@@ -28,6 +32,22 @@ func TestStackShowsAgeOfLastBackup(t *testing.T) {
 		StackBackup: &warrenv1.ScheduledStackBackup{Stack: "shop", Backup: backupTarget(t, c)},
 	}})
 	b.do("wait for the age", chromedp.WaitVisible(`//p[contains(., "Last good backup")]//time`))
+}
+
+func TestCopyShowsOriginalAndEnd(t *testing.T) {
+	c := start(t)
+	req := &warrenv1.CopyStackRequest{Stack: "shop", Copy: "staging", NoData: true, Expires: durationpb.New(time.Hour)}
+	stream, err := c.Client.Backups.CopyStack(t.Context(), req)
+	for err == nil {
+		_, err = stream.Receive()
+	}
+	if !errors.Is(err, io.EOF) {
+		t.Fatal(err)
+	}
+	defer stream.Close()
+	b := open(t, c.Client)
+	b.visit("/stacks/staging")
+	b.sees("Isolated copy of shop, until")
 }
 
 // backUp creates a schedule that backs up a volume, and starts its first run.

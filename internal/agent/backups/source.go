@@ -99,6 +99,7 @@ func (p *part) findNodePath(path string) error {
 	case !info.IsDir() && !info.Mode().IsRegular():
 		p.warn("it is a socket, a device or a pipe")
 	default:
+		p.result.File = !info.IsDir()
 		p.warn(texts.WithPrefix("other file systems in it are left out: ", texts.Shorten(strings.Join(inner, ", "), 300)))
 		return nil
 	}

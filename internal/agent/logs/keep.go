@@ -46,6 +46,7 @@ type service struct {
 
 	assigned map[string]string // the names of the existing tasks by their ids
 	trimming bool
+	inCopy   bool // the copy of a stack must leave nothing
 }
 
 // fileSize returns the size at which the existing tasks must start a new file, so that enough old
@@ -73,7 +74,7 @@ func (s *Store) Use(taskID, name string, a *warrenv1.Assignment) {
 		s.services[id] = v
 	}
 	v.Name, v.Stack, v.Size = a.GetTask().GetServiceName(), a.GetStack(), a.GetSpec().GetLog().GetServiceSizeBytes()
-	v.assigned[taskID] = name
+	v.assigned[taskID], v.inCopy = name, v.inCopy || a.GetInCopy()
 	s.serviceOf[taskID] = v
 	s.setFileSizes(v)
 }
@@ -98,6 +99,7 @@ func (s *Store) Keep(taskID string) error {
 		s.mu.Unlock()
 		return s.Remove(taskID)
 	}
+	empty = empty || v.inCopy
 	if !empty {
 		v.Kept[taskID] = v.assigned[taskID]
 	}

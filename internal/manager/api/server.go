@@ -35,6 +35,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests/alertops"
 	"github.com/cuemby/warren/internal/manager/requests/backupops"
 	"github.com/cuemby/warren/internal/manager/requests/clusterops"
+	"github.com/cuemby/warren/internal/manager/requests/copyops"
 	"github.com/cuemby/warren/internal/manager/requests/imageops"
 	"github.com/cuemby/warren/internal/manager/requests/networkops"
 	"github.com/cuemby/warren/internal/manager/requests/nodeops"
@@ -280,14 +281,29 @@ func routesHandler(o Options) *routeops.Handler {
 	return &routeops.Handler{Store: o.Store, Write: requests.Writer{Store: o.Store, Proposer: o.Proposer}, Authority: o.Authority, Exchange: o.Exchange}
 }
 
-// register adds all services to the server.
-func register(o Options, server *connect.Server, explain *explainService) {
+// NewCopies returns the handler for copies of stacks, with the handlers that it needs. The leader uses it
+// for rehearsals, too.
+func NewCopies(o Options) *copyops.Handler {
 	write := requests.Writer{Store: o.Store, Proposer: o.Proposer}
-	users := &userops.Handler{Store: o.Store, Write: write, Authority: o.Authority, Membership: o.Membership}
 	images := &imageops.Handler{
 		Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Held: o.HeldImages, Copies: o.ImageCopies,
 		Checker: cmp.Or(o.NewerImages, newerimages.NewChecker(imageops.ClusterLogins(o.Store, o.Authority), o.Store.TrustedCAs)),
 	}
+	deploys := &stackops.Handler{Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Blobs: images}
+	return &copyops.Handler{
+		Store: o.Store, Sets: o.BackupSets, Runner: o.StackBackups,
+		Restores: &restoreops.Handler{
+			Finisher: restoreops.Finisher{Write: write, Exchange: o.Exchange}, Stacks: deploys, Images: images, Runner: o.StackBackups,
+		},
+	}
+}
+
+// register adds all services to the server.
+func register(o Options, server *connect.Server, explain *explainService) {
+	write := requests.Writer{Store: o.Store, Proposer: o.Proposer}
+	users := &userops.Handler{Store: o.Store, Write: write, Authority: o.Authority, Membership: o.Membership}
+	copies := NewCopies(o)
+	images, deploys := copies.Restores.Images, copies.Restores.Stacks
 	warrenv1connect.RegisterClusterServiceHandler(server, &clusterops.Handler{
 		Store: o.Store, Write: write, Membership: o.Membership, Authority: o.Authority, Held: o.HeldImages,
 	})
@@ -303,13 +319,10 @@ func register(o Options, server *connect.Server, explain *explainService) {
 		Store: o.Store, Write: write, Exchange: o.Exchange, Backups: o.Backups, Mirrors: cmp.Or(o.Mirrors, &mirroring.Reports{}),
 	})
 	warrenv1connect.RegisterServiceServiceHandler(server, &serviceops.Handler{Store: o.Store, Write: write, Authority: o.Authority})
-	deploys := &stackops.Handler{Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Blobs: images}
 	warrenv1connect.RegisterStackServiceHandler(server, deploys)
 	warrenv1connect.RegisterBackupServiceHandler(server, &backupops.Handler{
 		Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Sets: o.BackupSets, Runner: o.StackBackups,
-		Restores: &restoreops.Handler{
-			Finisher: restoreops.Finisher{Write: write, Exchange: o.Exchange}, Stacks: deploys, Images: images, Runner: o.StackBackups,
-		},
+		Restores: copies.Restores, Copies: copies,
 	})
 	warrenv1connect.RegisterRouteServiceHandler(server, routesHandler(o))
 	warrenv1connect.RegisterTaskServiceHandler(server, &taskops.Handler{Store: o.Store})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/rules/netconfig"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackcopy"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -197,6 +198,7 @@ func (l *sentAssignments) assignment(s state.Snapshot, t *warrenv1.Task) *warren
 		Volumes: volumes, StoredVolumes: storedVolumes(s, t.GetNodeId(), volumes), ServiceLabels: templateLabels(s, t, spec),
 		Kill: mustKill(s, t, spec, volumes), Stack: service.GetSpec().GetLabels()[specs.StackLabel], Job: job,
 		Steps: revision.GetSteps(), Internal: netconfig.IsInternal(s, service.GetSpec()), FilesSince: filesSince(s, t, spec),
+		InCopy:    stackcopy.Contains(s, service.GetSpec()),
 		DependsOn: dependsOn(s, t),
 	}
 }

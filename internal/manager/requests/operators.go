@@ -14,6 +14,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/reach"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/stackcopy"
 	"github.com/cuemby/warren/internal/manager/rules/together"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -28,7 +29,7 @@ import (
 // to make a change. `s` is the state before the transaction.
 func CheckRights(ctx context.Context, s state.Snapshot, t *state.Transaction) error {
 	if !isLimited(caller.From(ctx).Role) && len(s.Cluster().GetSpec().GetStackQuotas()) == 0 && !s.HasImages() &&
-		!admission.MayAffectSharing(s, t) && !s.HasOldFormat() {
+		!admission.MayAffectSharing(s, t) && !s.HasOldFormat() && !stackcopy.Exists(s) {
 		return nil
 	}
 	after, changes, err := s.DryRun(t)
@@ -51,6 +52,9 @@ func checkChanges(ctx context.Context, before, after state.Snapshot, changes []s
 		return err
 	}
 	if err := checkCaller(caller.From(ctx), before, after, changes); err != nil {
+		return err
+	}
+	if err := stackcopy.Check(after, changes); err != nil {
 		return err
 	}
 	if err := admission.CheckSharing(before, after, changes); err != nil {
@@ -293,6 +297,9 @@ func (o operator) reservedAccess(of admission.Program) []string {
 		return nil
 	}
 	access := of.SharedAccess(o.Snapshot)
+	if name := o.Stack(of.Stack).GetCopy().GetHostAccessOf(); name != "" {
+		access = append(access, "copied data and secrets of "+name)
+	}
 	for _, other := range together.Reach(o.Snapshot, of.Service, of.Task) {
 		if p := admission.CurrentProgram(o.Snapshot, other); o.callsAsOther(p.Task, p.Author) {
 			access = append(access, fmt.Sprintf("Docker socket of service %s, with the rights of %s", p.Service, p.Author))

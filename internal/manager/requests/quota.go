@@ -1,9 +1,11 @@
 package requests
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -27,6 +29,7 @@ func checkQuotas(before, after state.Snapshot, changes []state.Change) error {
 		case *warrenv1.Volume, *warrenv1.Mirror:
 			stack = after.Volume(o.GetMeta().GetId()).GetSpec().GetLabels()[specs.StackLabel]
 		}
+		stack = accountOf(after, stack)
 		quota := after.Cluster().GetSpec().GetStackQuotas()[stack]
 		if quota == nil || checked[stack] {
 			continue
@@ -47,6 +50,9 @@ func checkQuotas(before, after state.Snapshot, changes []state.Change) error {
 // users of the stack have pushed images, or if the caller is such a user.
 func AddQuota(ctx context.Context, s state.Snapshot, entry *warrenv1.StackEntry) {
 	stack := entry.GetStack().GetMeta().GetId()
+	if accountOf(s, stack) != stack {
+		return
+	}
 	images := StackImageSpace(s, stack)
 	entry.Quota = s.Cluster().GetSpec().GetStackQuotas()[stack]
 	if entry.Quota != nil || images > 0 || pki.IsStackUser(caller.From(ctx).Role) {
@@ -56,8 +62,14 @@ func AddQuota(ctx context.Context, s state.Snapshot, entry *warrenv1.StackEntry)
 	}
 }
 
-// useOf returns what a stack may use. Schedules count with one run each.
+// accountOf returns the stack whose quota applies: a copy counts against that of its original.
+func accountOf(s state.Snapshot, stack string) string {
+	return cmp.Or(s.Stack(stack).GetCopy().GetOriginal(), stack)
+}
+
+// useOf returns what a stack and its copies may use. Schedules count with one run each.
 func useOf(s state.Snapshot, stack string) (use specs.StackUse) {
+	counts := func(spec scope.Spec) bool { return accountOf(s, scope.StackOf(spec)) == stack }
 	nodes := 0
 	for range s.Nodes() {
 		nodes++
@@ -66,12 +78,12 @@ func useOf(s state.Snapshot, stack string) (use specs.StackUse) {
 		if slot.IsTemporary(s, service) && specs.Replicas(service.GetSpec()) == 1 {
 			continue // a stack that uses its whole quota needs restores, too
 		}
-		if InStack(service.GetSpec(), stack) && !IsScheduled(service) && !service.GetRemoving() && (!specs.IsJob(service.GetSpec()) || !specs.JobEnded(service)) {
+		if counts(service.GetSpec()) && !IsScheduled(service) && !service.GetRemoving() && (!specs.IsJob(service.GetSpec()) || !specs.JobEnded(service)) {
 			use.Add("service "+service.GetSpec().GetName(), service.GetSpec(), nodes)
 		}
 	}
 	for schedule := range s.Schedules() {
-		if InStack(schedule.GetSpec(), stack) && schedule.GetSpec().GetJob() != nil {
+		if counts(schedule.GetSpec()) && schedule.GetSpec().GetJob() != nil {
 			use.Add("schedule "+schedule.GetSpec().GetName(), schedule.GetSpec().GetJob(), nodes)
 		}
 	}

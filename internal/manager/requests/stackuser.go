@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/trust/caller"
@@ -27,7 +28,7 @@ type StackUser struct {
 // StackUserOf returns the caller as a user of some stacks. Call it only if pki.IsStackUser is true
 // for the caller's role.
 func StackUserOf(s state.Snapshot, who caller.Caller) StackUser {
-	return StackUser{who.Name, s.User(who.Name).GetStacks()}
+	return StackUser{who.Name, scope.StacksOf(s, who.Name)}
 }
 
 // has reports whether the user may use an object with these labels.
@@ -39,6 +40,9 @@ func (u StackUser) refuse(format string, args ...any) error {
 	kind := "stack"
 	if len(u.stacks) > 1 {
 		kind = "stacks"
+	}
+	if len(u.stacks) == 0 {
+		return refusal.Errorf(refusal.Forbidden, "the stack of user %s is a copy that is not shared: ask an operator for `stack copy --share`", u.name)
 	}
 	return refusal.Errorf(refusal.Forbidden, "user %s may only use %s %s, %s", u.name, kind, strings.Join(u.stacks, ", "), fmt.Sprintf(format, args...))
 }
@@ -92,7 +96,7 @@ func (u StackUser) CheckRequest(s state.Snapshot, message any) error {
 	case *warrenv1.WatchStackRequest:
 		return u.checkStack(r.GetName())
 	case *warrenv1.DryRunStackBackupRequest, *warrenv1.BackUpStackRequest, *warrenv1.ListStackBackupsRequest,
-		*warrenv1.RestoreStackRequest, *warrenv1.CopyFromBackupRequest: // CheckBackupSource refuses other sources
+		*warrenv1.RestoreStackRequest, *warrenv1.CopyFromBackupRequest, *warrenv1.CopyStackRequest: // CheckBackupSource refuses other sources
 		return u.checkStack(r.(interface{ GetStack() string }).GetStack())
 	case *warrenv1.UploadStackValueRequest:
 		return u.checkUpload(s, r)

@@ -70,7 +70,7 @@ func (s Snapshot) FilesImages() iter.Seq[*statev1.FilesImage] {
 // PushedFor is like PushedAs, but returns only images that the services of a stack may use. The stack is
 // empty for services without one.
 func (s Snapshot) PushedFor(stack, name string) *warrenv1.Image {
-	if image := s.PushedAs(name); image.GetStack() == "" || image.GetStack() == stack {
+	if image := s.PushedAs(name); image.GetStack() == "" || image.GetStack() == stack || image.GetStack() == s.Stack(stack).GetCopy().GetOriginal() {
 		return image
 	}
 	return nil

@@ -75,6 +75,7 @@ var (
 		"update.max_unavailable update-max-unavailable", "update.request_check update-request-check",
 		"auto_update.level auto-update", "auto_update.window auto-update-window", "auto_update.min_age auto-update-min-age",
 		"backup.command backup-command", "backup.restore_command restore-command",
+		"backup.rehearsal_check rehearsal-check", "backup.rehearsal_empty rehearsal-empty", "backup.needs_outside needs-outside",
 	}.below("", "x-warren")
 )
 

@@ -1,6 +1,7 @@
 package specs
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"time"
@@ -74,6 +75,10 @@ func (c *checker) backup(spec *warrenv1.ServiceSpec) {
 	case saves && IsJob(spec):
 		c.add(rule, "backup.command", "needs a task that runs all the time, and those of a job end: remove the command")
 	}
+	once := spec.GetTask().GetRestart().GetCondition() == warrenv1.RestartCondition_RESTART_CONDITION_NONE
+	if b.GetRehearsalCheck() && (spec.GetReplicated() == nil || !once || b.GetNeedsOutside()) {
+		c.add(rule, "backup.rehearsal_check", "is for a service that runs once in each rehearsal: remove its mode, schedule, restarts and needs-outside")
+	}
 	for i, word := range b.GetCommand() {
 		c.argument(element("backup.command", i), "the command", word)
 	}
@@ -105,3 +110,11 @@ func (c *checker) backup(spec *warrenv1.ServiceSpec) {
 
 // StackBackupSchedule returns the default name of the schedule that backs up a stack.
 func StackBackupSchedule(stack string) string { return "stack-backup-" + stack }
+
+// RehearsalSchedule returns the name of the schedule that rehearses the backups of a stack.
+func RehearsalSchedule(stack string) string { return "rehearsal-" + stack }
+
+// RehearsalTimeout returns the time for the start of a rehearsal's services, and for its checks.
+func RehearsalTimeout(r *warrenv1.ScheduledRehearsal) time.Duration {
+	return cmp.Or(r.GetTimeout().AsDuration(), 30*time.Minute)
+}

@@ -70,6 +70,7 @@ var commands = map[string][]string{
 	"CheckNetwork":        {"network check"},
 	"CopyFromBackup":      {"volume restore --output"},
 	"CopyFromTask":        {"cp"},
+	"CopyStack":           {"stack copy"},
 	"CopyToTask":          {"cp"},
 	"CreateAlertReceiver": {"alert create"},
 	"CreateJoinToken":     {"cluster join-token", "machine add"},

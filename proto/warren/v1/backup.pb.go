@@ -211,7 +211,9 @@ type BackupPart struct {
 	NeededBytes int64 `protobuf:"varint,13,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
 	FreeBytes   int64 `protobuf:"varint,14,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	// The volume stands for a path in Compose files, and had only the files of a deploy.
-	Unwritten     bool `protobuf:"varint,15,opt,name=unwritten,proto3" json:"unwritten,omitempty"`
+	Unwritten bool `protobuf:"varint,15,opt,name=unwritten,proto3" json:"unwritten,omitempty"`
+	// node_path is a single file.
+	File          bool `protobuf:"varint,16,opt,name=file,proto3" json:"file,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -347,6 +349,13 @@ func (x *BackupPart) GetFreeBytes() int64 {
 func (x *BackupPart) GetUnwritten() bool {
 	if x != nil {
 		return x.Unwritten
+	}
+	return false
+}
+
+func (x *BackupPart) GetFile() bool {
+	if x != nil {
+		return x.File
 	}
 	return false
 }
@@ -940,7 +949,9 @@ type ListStackBackupsResponse struct {
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// The targets and files that could not be read.
-	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// When a rehearsal has last restored a backup, as text. Empty if the stack has no rehearsals.
+	Rehearsal     string `protobuf:"bytes,4,opt,name=rehearsal,proto3" json:"rehearsal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -994,6 +1005,13 @@ func (x *ListStackBackupsResponse) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *ListStackBackupsResponse) GetRehearsal() string {
+	if x != nil {
+		return x.Rehearsal
+	}
+	return ""
 }
 
 type RestoreStackRequest struct {
@@ -1208,6 +1226,185 @@ func (x *RestoreStackResponse) GetPausedSchedule() string {
 	return ""
 }
 
+type CopyStackRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The original.
+	Stack string `protobuf:"bytes,1,opt,name=stack,proto3" json:"stack,omitempty"`
+	// The name of the copy.
+	Copy string `protobuf:"bytes,2,opt,name=copy,proto3" json:"copy,omitempty"`
+	// Unset: the stack and its data as they are now.
+	Backup *BackupChoice `protobuf:"bytes,3,opt,name=backup,proto3" json:"backup,omitempty"`
+	// All volumes begin empty.
+	NoData bool `protobuf:"varint,4,opt,name=no_data,json=noData,proto3" json:"no_data,omitempty"`
+	// The copy may exist. It then keeps the settings that the request leaves unset.
+	Replace bool `protobuf:"varint,5,opt,name=replace,proto3" json:"replace,omitempty"`
+	// Change nothing, and send only the first message.
+	DryRun   bool          `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	Openings *CopyOpenings `protobuf:"bytes,7,opt,name=openings,proto3" json:"openings,omitempty"`
+	// The time after which the copy is removed. 0: never.
+	Expires *durationpb.Duration `protobuf:"bytes,8,opt,name=expires,proto3" json:"expires,omitempty"`
+	// The password of the routes. Default: a random one. The user has the name of the copy.
+	Password string `protobuf:"bytes,9,opt,name=password,proto3" json:"password,omitempty"`
+	// The node (name or id) for the data. Default: the managers choose.
+	Node          string `protobuf:"bytes,10,opt,name=node,proto3" json:"node,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyStackRequest) Reset() {
+	*x = CopyStackRequest{}
+	mi := &file_warren_v1_backup_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyStackRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyStackRequest) ProtoMessage() {}
+
+func (x *CopyStackRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_backup_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyStackRequest.ProtoReflect.Descriptor instead.
+func (*CopyStackRequest) Descriptor() ([]byte, []int) {
+	return file_warren_v1_backup_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *CopyStackRequest) GetStack() string {
+	if x != nil {
+		return x.Stack
+	}
+	return ""
+}
+
+func (x *CopyStackRequest) GetCopy() string {
+	if x != nil {
+		return x.Copy
+	}
+	return ""
+}
+
+func (x *CopyStackRequest) GetBackup() *BackupChoice {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+func (x *CopyStackRequest) GetNoData() bool {
+	if x != nil {
+		return x.NoData
+	}
+	return false
+}
+
+func (x *CopyStackRequest) GetReplace() bool {
+	if x != nil {
+		return x.Replace
+	}
+	return false
+}
+
+func (x *CopyStackRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *CopyStackRequest) GetOpenings() *CopyOpenings {
+	if x != nil {
+		return x.Openings
+	}
+	return nil
+}
+
+func (x *CopyStackRequest) GetExpires() *durationpb.Duration {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+func (x *CopyStackRequest) GetPassword() string {
+	if x != nil {
+		return x.Password
+	}
+	return ""
+}
+
+func (x *CopyStackRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+type CopyStackResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The messages of the restore that creates the copy.
+	Restore *RestoreStackResponse `protobuf:"bytes,1,opt,name=restore,proto3" json:"restore,omitempty"`
+	// In the last message: the password of the routes, if the managers have chosen a new one.
+	Password      string `protobuf:"bytes,2,opt,name=password,proto3" json:"password,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyStackResponse) Reset() {
+	*x = CopyStackResponse{}
+	mi := &file_warren_v1_backup_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyStackResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyStackResponse) ProtoMessage() {}
+
+func (x *CopyStackResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_backup_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyStackResponse.ProtoReflect.Descriptor instead.
+func (*CopyStackResponse) Descriptor() ([]byte, []int) {
+	return file_warren_v1_backup_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *CopyStackResponse) GetRestore() *RestoreStackResponse {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
+}
+
+func (x *CopyStackResponse) GetPassword() string {
+	if x != nil {
+		return x.Password
+	}
+	return ""
+}
+
 type CopyFromBackupRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Stack  string                 `protobuf:"bytes,1,opt,name=stack,proto3" json:"stack,omitempty"`
@@ -1223,7 +1420,7 @@ type CopyFromBackupRequest struct {
 
 func (x *CopyFromBackupRequest) Reset() {
 	*x = CopyFromBackupRequest{}
-	mi := &file_warren_v1_backup_proto_msgTypes[15]
+	mi := &file_warren_v1_backup_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1235,7 +1432,7 @@ func (x *CopyFromBackupRequest) String() string {
 func (*CopyFromBackupRequest) ProtoMessage() {}
 
 func (x *CopyFromBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_backup_proto_msgTypes[15]
+	mi := &file_warren_v1_backup_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1248,7 +1445,7 @@ func (x *CopyFromBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyFromBackupRequest.ProtoReflect.Descriptor instead.
 func (*CopyFromBackupRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_backup_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_backup_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CopyFromBackupRequest) GetStack() string {
@@ -1298,7 +1495,7 @@ type CopyFromBackupResponse struct {
 
 func (x *CopyFromBackupResponse) Reset() {
 	*x = CopyFromBackupResponse{}
-	mi := &file_warren_v1_backup_proto_msgTypes[16]
+	mi := &file_warren_v1_backup_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1310,7 +1507,7 @@ func (x *CopyFromBackupResponse) String() string {
 func (*CopyFromBackupResponse) ProtoMessage() {}
 
 func (x *CopyFromBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_backup_proto_msgTypes[16]
+	mi := &file_warren_v1_backup_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1323,7 +1520,7 @@ func (x *CopyFromBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyFromBackupResponse.ProtoReflect.Descriptor instead.
 func (*CopyFromBackupResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_backup_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_backup_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CopyFromBackupResponse) GetBackup() *StackBackup {
@@ -1357,7 +1554,7 @@ type ReadBackupFolderRequest struct {
 
 func (x *ReadBackupFolderRequest) Reset() {
 	*x = ReadBackupFolderRequest{}
-	mi := &file_warren_v1_backup_proto_msgTypes[17]
+	mi := &file_warren_v1_backup_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1369,7 +1566,7 @@ func (x *ReadBackupFolderRequest) String() string {
 func (*ReadBackupFolderRequest) ProtoMessage() {}
 
 func (x *ReadBackupFolderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_backup_proto_msgTypes[17]
+	mi := &file_warren_v1_backup_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1382,7 +1579,7 @@ func (x *ReadBackupFolderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBackupFolderRequest.ProtoReflect.Descriptor instead.
 func (*ReadBackupFolderRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_backup_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_backup_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReadBackupFolderRequest) GetTo() string {
@@ -1431,7 +1628,7 @@ type ReadBackupFolderResponse struct {
 
 func (x *ReadBackupFolderResponse) Reset() {
 	*x = ReadBackupFolderResponse{}
-	mi := &file_warren_v1_backup_proto_msgTypes[18]
+	mi := &file_warren_v1_backup_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1443,7 +1640,7 @@ func (x *ReadBackupFolderResponse) String() string {
 func (*ReadBackupFolderResponse) ProtoMessage() {}
 
 func (x *ReadBackupFolderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_backup_proto_msgTypes[18]
+	mi := &file_warren_v1_backup_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1456,7 +1653,7 @@ func (x *ReadBackupFolderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBackupFolderResponse.ProtoReflect.Descriptor instead.
 func (*ReadBackupFolderResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_backup_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_backup_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReadBackupFolderResponse) GetData() []byte {
@@ -1477,7 +1674,7 @@ var File_warren_v1_backup_proto protoreflect.FileDescriptor
 
 const file_warren_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x16warren/v1/backup.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1bwarren/v1/backup_node.proto\x1a\x18warren/v1/schedule.proto\x1a\x15warren/v1/since.proto\x1a\x15warren/v1/stack.proto\x1a\x16warren/v1/volume.proto\"\x8b\x04\n" +
+	"\x16warren/v1/backup.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1bwarren/v1/backup_node.proto\x1a\x14warren/v1/copy.proto\x1a\x18warren/v1/schedule.proto\x1a\x15warren/v1/since.proto\x1a\x15warren/v1/stack.proto\x1a\x16warren/v1/volume.proto\"\x8b\x04\n" +
 	"\vStackBackup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05stack\x18\x02 \x01(\tR\x05stack\x12*\n" +
@@ -1497,7 +1694,7 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"BlobsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe5\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf9\x03\n" +
 	"\n" +
 	"BackupPart\x12/\n" +
 	"\avolumes\x18\x01 \x03(\v2\x15.warren.v1.VolumeSpecR\avolumes\x12\x1b\n" +
@@ -1521,7 +1718,8 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"\fneeded_bytes\x18\r \x01(\x03R\vneededBytes\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x0e \x01(\x03R\tfreeBytes\x12\x1c\n" +
-	"\tunwritten\x18\x0f \x01(\bR\tunwritten\"\x87\x02\n" +
+	"\tunwritten\x18\x0f \x01(\bR\tunwritten\x12\x12\n" +
+	"\x04file\x18\x10 \x01(\bR\x04file\"\x87\x02\n" +
 	"\fBackupSource\x12\x1e\n" +
 	"\x02to\x18\x01 \x01(\tB\x0e\xbaH\x05r\x03\x18\x80 ҥ\x19\x02\b\x05R\x02to\x12-\n" +
 	"\x02s3\x18\x02 \x01(\v2\x15.warren.v1.S3SettingsB\x06ҥ\x19\x02\b\x05R\x02s3\x12:\n" +
@@ -1562,11 +1760,12 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"\x04from\x18\x02 \x01(\v2\x17.warren.v1.BackupSourceB\x06ҥ\x19\x02\b\x05R\x04from\x12+\n" +
 	"\tpage_size\x18\x03 \x01(\rB\x0e\xbaH\x05*\x03\x18\xe8\aҥ\x19\x02\b\x05R\bpageSize\x12-\n" +
 	"\n" +
-	"page_token\x18\x04 \x01(\tB\x0e\xbaH\x05r\x03\x18\x80\x02ҥ\x19\x02\b\x05R\tpageToken\"\x90\x01\n" +
+	"page_token\x18\x04 \x01(\tB\x0e\xbaH\x05r\x03\x18\x80\x02ҥ\x19\x02\b\x05R\tpageToken\"\xae\x01\n" +
 	"\x18ListStackBackupsResponse\x120\n" +
 	"\abackups\x18\x01 \x03(\v2\x16.warren.v1.StackBackupR\abackups\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xd9\x02\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x12\x1c\n" +
+	"\trehearsal\x18\x04 \x01(\tR\trehearsal\"\xd9\x02\n" +
 	"\x13RestoreStackRequest\x12R\n" +
 	"\x05stack\x18\x01 \x01(\tB<\xbaH\x1e\xc8\x01\x01r\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\x05stack\x127\n" +
 	"\x06backup\x18\x02 \x01(\v2\x17.warren.v1.BackupChoiceB\x06ҥ\x19\x02\b\x05R\x06backup\x12\x1f\n" +
@@ -1585,7 +1784,23 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"\x04done\x18\a \x01(\bR\x04done\x12\x1f\n" +
 	"\vundo_backup\x18\b \x01(\tR\n" +
 	"undoBackup\x12'\n" +
-	"\x0fpaused_schedule\x18\t \x01(\tR\x0epausedSchedule\"\x94\x02\n" +
+	"\x0fpaused_schedule\x18\t \x01(\tR\x0epausedSchedule\"\x9b\x04\n" +
+	"\x10CopyStackRequest\x12Q\n" +
+	"\x05stack\x18\x01 \x01(\tB;\xbaH\x1e\xc8\x01\x01r\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x16\b\x05\x10\x01\x1a\x10copies of stacksR\x05stack\x12;\n" +
+	"\x04copy\x18\x02 \x01(\tB'\xbaH\x1e\xc8\x01\x01r\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x02\b\x05R\x04copy\x127\n" +
+	"\x06backup\x18\x03 \x01(\v2\x17.warren.v1.BackupChoiceB\x06ҥ\x19\x02\b\x05R\x06backup\x12\x1f\n" +
+	"\ano_data\x18\x04 \x01(\bB\x06ҥ\x19\x02\b\x05R\x06noData\x12 \n" +
+	"\areplace\x18\x05 \x01(\bB\x06ҥ\x19\x02\b\x05R\areplace\x12\x1f\n" +
+	"\adry_run\x18\x06 \x01(\bB\x06ҥ\x19\x02\b\x05R\x06dryRun\x12;\n" +
+	"\bopenings\x18\a \x01(\v2\x17.warren.v1.CopyOpeningsB\x06ҥ\x19\x02\b\x05R\bopenings\x12K\n" +
+	"\aexpires\x18\b \x01(\v2\x19.google.protobuf.DurationB\x16\xbaH\r\xaa\x01\n" +
+	"\"\x06\b\x80\x86\xb0\x96\x012\x00ҥ\x19\x02\b\x05R\aexpires\x12,\n" +
+	"\bpassword\x18\t \x01(\tB\x10\xbaH\x04r\x02(Hҥ\x19\x02\b\x05\x80\x01\x01R\bpassword\x12\"\n" +
+	"\x04node\x18\n" +
+	" \x01(\tB\x0e\xbaH\x05r\x03\x18\xfd\x01ҥ\x19\x02\b\x05R\x04node\"o\n" +
+	"\x11CopyStackResponse\x129\n" +
+	"\arestore\x18\x01 \x01(\v2\x1f.warren.v1.RestoreStackResponseR\arestore\x12\x1f\n" +
+	"\bpassword\x18\x02 \x01(\tB\x03\x80\x01\x01R\bpassword\"\x94\x02\n" +
 	"\x15CopyFromBackupRequest\x12R\n" +
 	"\x05stack\x18\x01 \x01(\tB<\xbaH\x1e\xc8\x01\x01r\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\x05stack\x127\n" +
 	"\x06backup\x18\x02 \x01(\v2\x17.warren.v1.BackupChoiceB\x06ҥ\x19\x02\b\x05R\x06backup\x12&\n" +
@@ -1607,7 +1822,7 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"FilesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\xdb\x05\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\xb2\x06\n" +
 	"\rBackupService\x12g\n" +
 	"\x10TestBackupTarget\x12\".warren.v1.TestBackupTargetRequest\x1a#.warren.v1.TestBackupTargetResponse\"\n" +
 	"ʥ\x19\x06\n" +
@@ -1619,6 +1834,8 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"\x10ListStackBackups\x12\".warren.v1.ListStackBackupsRequest\x1a#.warren.v1.ListStackBackupsResponse\"\tʥ\x19\x05\n" +
 	"\x03\x02\x03\a\x12^\n" +
 	"\fRestoreStack\x12\x1e.warren.v1.RestoreStackRequest\x1a\x1f.warren.v1.RestoreStackResponse\"\vʥ\x19\a\n" +
+	"\x03\x02\x03\a\x18\x010\x01\x12U\n" +
+	"\tCopyStack\x12\x1b.warren.v1.CopyStackRequest\x1a\x1c.warren.v1.CopyStackResponse\"\vʥ\x19\a\n" +
 	"\x03\x02\x03\a\x18\x010\x01\x12d\n" +
 	"\x0eCopyFromBackup\x12 .warren.v1.CopyFromBackupRequest\x1a!.warren.v1.CopyFromBackupResponse\"\vʥ\x19\a\n" +
 	"\x03\x02\x03\a\x18\x010\x01\x12h\n" +
@@ -1637,7 +1854,7 @@ func file_warren_v1_backup_proto_rawDescGZIP() []byte {
 	return file_warren_v1_backup_proto_rawDescData
 }
 
-var file_warren_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_warren_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_warren_v1_backup_proto_goTypes = []any{
 	(*StackBackup)(nil),               // 0: warren.v1.StackBackup
 	(*BackupPart)(nil),                // 1: warren.v1.BackupPart
@@ -1654,28 +1871,31 @@ var file_warren_v1_backup_proto_goTypes = []any{
 	(*ListStackBackupsResponse)(nil),  // 12: warren.v1.ListStackBackupsResponse
 	(*RestoreStackRequest)(nil),       // 13: warren.v1.RestoreStackRequest
 	(*RestoreStackResponse)(nil),      // 14: warren.v1.RestoreStackResponse
-	(*CopyFromBackupRequest)(nil),     // 15: warren.v1.CopyFromBackupRequest
-	(*CopyFromBackupResponse)(nil),    // 16: warren.v1.CopyFromBackupResponse
-	(*ReadBackupFolderRequest)(nil),   // 17: warren.v1.ReadBackupFolderRequest
-	(*ReadBackupFolderResponse)(nil),  // 18: warren.v1.ReadBackupFolderResponse
-	nil,                               // 19: warren.v1.StackBackup.BlobsEntry
-	nil,                               // 20: warren.v1.ReadBackupFolderResponse.FilesEntry
-	(*timestamppb.Timestamp)(nil),     // 21: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 22: google.protobuf.Duration
-	(*VolumeSpec)(nil),                // 23: warren.v1.VolumeSpec
-	(BackupMethod)(0),                 // 24: warren.v1.BackupMethod
-	(*S3Settings)(nil),                // 25: warren.v1.S3Settings
-	(*DeployStackResponse)(nil),       // 26: warren.v1.DeployStackResponse
+	(*CopyStackRequest)(nil),          // 15: warren.v1.CopyStackRequest
+	(*CopyStackResponse)(nil),         // 16: warren.v1.CopyStackResponse
+	(*CopyFromBackupRequest)(nil),     // 17: warren.v1.CopyFromBackupRequest
+	(*CopyFromBackupResponse)(nil),    // 18: warren.v1.CopyFromBackupResponse
+	(*ReadBackupFolderRequest)(nil),   // 19: warren.v1.ReadBackupFolderRequest
+	(*ReadBackupFolderResponse)(nil),  // 20: warren.v1.ReadBackupFolderResponse
+	nil,                               // 21: warren.v1.StackBackup.BlobsEntry
+	nil,                               // 22: warren.v1.ReadBackupFolderResponse.FilesEntry
+	(*timestamppb.Timestamp)(nil),     // 23: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 24: google.protobuf.Duration
+	(*VolumeSpec)(nil),                // 25: warren.v1.VolumeSpec
+	(BackupMethod)(0),                 // 26: warren.v1.BackupMethod
+	(*S3Settings)(nil),                // 27: warren.v1.S3Settings
+	(*DeployStackResponse)(nil),       // 28: warren.v1.DeployStackResponse
+	(*CopyOpenings)(nil),              // 29: warren.v1.CopyOpenings
 }
 var file_warren_v1_backup_proto_depIdxs = []int32{
-	21, // 0: warren.v1.StackBackup.at:type_name -> google.protobuf.Timestamp
+	23, // 0: warren.v1.StackBackup.at:type_name -> google.protobuf.Timestamp
 	1,  // 1: warren.v1.StackBackup.parts:type_name -> warren.v1.BackupPart
-	22, // 2: warren.v1.StackBackup.pause:type_name -> google.protobuf.Duration
-	19, // 3: warren.v1.StackBackup.blobs:type_name -> warren.v1.StackBackup.BlobsEntry
-	23, // 4: warren.v1.BackupPart.volumes:type_name -> warren.v1.VolumeSpec
-	24, // 5: warren.v1.BackupPart.method:type_name -> warren.v1.BackupMethod
-	25, // 6: warren.v1.BackupSource.s3:type_name -> warren.v1.S3Settings
-	21, // 7: warren.v1.BackupChoice.at:type_name -> google.protobuf.Timestamp
+	24, // 2: warren.v1.StackBackup.pause:type_name -> google.protobuf.Duration
+	21, // 3: warren.v1.StackBackup.blobs:type_name -> warren.v1.StackBackup.BlobsEntry
+	25, // 4: warren.v1.BackupPart.volumes:type_name -> warren.v1.VolumeSpec
+	26, // 5: warren.v1.BackupPart.method:type_name -> warren.v1.BackupMethod
+	27, // 6: warren.v1.BackupSource.s3:type_name -> warren.v1.S3Settings
+	23, // 7: warren.v1.BackupChoice.at:type_name -> google.protobuf.Timestamp
 	2,  // 8: warren.v1.BackupChoice.from:type_name -> warren.v1.BackupSource
 	2,  // 9: warren.v1.TestBackupTargetRequest.target:type_name -> warren.v1.BackupSource
 	1,  // 10: warren.v1.DryRunStackBackupResponse.parts:type_name -> warren.v1.BackupPart
@@ -1686,30 +1906,36 @@ var file_warren_v1_backup_proto_depIdxs = []int32{
 	3,  // 15: warren.v1.RestoreStackRequest.backup:type_name -> warren.v1.BackupChoice
 	0,  // 16: warren.v1.RestoreStackResponse.backup:type_name -> warren.v1.StackBackup
 	1,  // 17: warren.v1.RestoreStackResponse.parts:type_name -> warren.v1.BackupPart
-	26, // 18: warren.v1.RestoreStackResponse.deploy:type_name -> warren.v1.DeployStackResponse
+	28, // 18: warren.v1.RestoreStackResponse.deploy:type_name -> warren.v1.DeployStackResponse
 	9,  // 19: warren.v1.RestoreStackResponse.progress:type_name -> warren.v1.BackupProgress
-	3,  // 20: warren.v1.CopyFromBackupRequest.backup:type_name -> warren.v1.BackupChoice
-	0,  // 21: warren.v1.CopyFromBackupResponse.backup:type_name -> warren.v1.StackBackup
-	20, // 22: warren.v1.ReadBackupFolderResponse.files:type_name -> warren.v1.ReadBackupFolderResponse.FilesEntry
-	4,  // 23: warren.v1.BackupService.TestBackupTarget:input_type -> warren.v1.TestBackupTargetRequest
-	6,  // 24: warren.v1.BackupService.DryRunStackBackup:input_type -> warren.v1.DryRunStackBackupRequest
-	8,  // 25: warren.v1.BackupService.BackUpStack:input_type -> warren.v1.BackUpStackRequest
-	11, // 26: warren.v1.BackupService.ListStackBackups:input_type -> warren.v1.ListStackBackupsRequest
-	13, // 27: warren.v1.BackupService.RestoreStack:input_type -> warren.v1.RestoreStackRequest
-	15, // 28: warren.v1.BackupService.CopyFromBackup:input_type -> warren.v1.CopyFromBackupRequest
-	17, // 29: warren.v1.BackupService.ReadBackupFolder:input_type -> warren.v1.ReadBackupFolderRequest
-	5,  // 30: warren.v1.BackupService.TestBackupTarget:output_type -> warren.v1.TestBackupTargetResponse
-	7,  // 31: warren.v1.BackupService.DryRunStackBackup:output_type -> warren.v1.DryRunStackBackupResponse
-	10, // 32: warren.v1.BackupService.BackUpStack:output_type -> warren.v1.BackUpStackResponse
-	12, // 33: warren.v1.BackupService.ListStackBackups:output_type -> warren.v1.ListStackBackupsResponse
-	14, // 34: warren.v1.BackupService.RestoreStack:output_type -> warren.v1.RestoreStackResponse
-	16, // 35: warren.v1.BackupService.CopyFromBackup:output_type -> warren.v1.CopyFromBackupResponse
-	18, // 36: warren.v1.BackupService.ReadBackupFolder:output_type -> warren.v1.ReadBackupFolderResponse
-	30, // [30:37] is the sub-list for method output_type
-	23, // [23:30] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	3,  // 20: warren.v1.CopyStackRequest.backup:type_name -> warren.v1.BackupChoice
+	29, // 21: warren.v1.CopyStackRequest.openings:type_name -> warren.v1.CopyOpenings
+	24, // 22: warren.v1.CopyStackRequest.expires:type_name -> google.protobuf.Duration
+	14, // 23: warren.v1.CopyStackResponse.restore:type_name -> warren.v1.RestoreStackResponse
+	3,  // 24: warren.v1.CopyFromBackupRequest.backup:type_name -> warren.v1.BackupChoice
+	0,  // 25: warren.v1.CopyFromBackupResponse.backup:type_name -> warren.v1.StackBackup
+	22, // 26: warren.v1.ReadBackupFolderResponse.files:type_name -> warren.v1.ReadBackupFolderResponse.FilesEntry
+	4,  // 27: warren.v1.BackupService.TestBackupTarget:input_type -> warren.v1.TestBackupTargetRequest
+	6,  // 28: warren.v1.BackupService.DryRunStackBackup:input_type -> warren.v1.DryRunStackBackupRequest
+	8,  // 29: warren.v1.BackupService.BackUpStack:input_type -> warren.v1.BackUpStackRequest
+	11, // 30: warren.v1.BackupService.ListStackBackups:input_type -> warren.v1.ListStackBackupsRequest
+	13, // 31: warren.v1.BackupService.RestoreStack:input_type -> warren.v1.RestoreStackRequest
+	15, // 32: warren.v1.BackupService.CopyStack:input_type -> warren.v1.CopyStackRequest
+	17, // 33: warren.v1.BackupService.CopyFromBackup:input_type -> warren.v1.CopyFromBackupRequest
+	19, // 34: warren.v1.BackupService.ReadBackupFolder:input_type -> warren.v1.ReadBackupFolderRequest
+	5,  // 35: warren.v1.BackupService.TestBackupTarget:output_type -> warren.v1.TestBackupTargetResponse
+	7,  // 36: warren.v1.BackupService.DryRunStackBackup:output_type -> warren.v1.DryRunStackBackupResponse
+	10, // 37: warren.v1.BackupService.BackUpStack:output_type -> warren.v1.BackUpStackResponse
+	12, // 38: warren.v1.BackupService.ListStackBackups:output_type -> warren.v1.ListStackBackupsResponse
+	14, // 39: warren.v1.BackupService.RestoreStack:output_type -> warren.v1.RestoreStackResponse
+	16, // 40: warren.v1.BackupService.CopyStack:output_type -> warren.v1.CopyStackResponse
+	18, // 41: warren.v1.BackupService.CopyFromBackup:output_type -> warren.v1.CopyFromBackupResponse
+	20, // 42: warren.v1.BackupService.ReadBackupFolder:output_type -> warren.v1.ReadBackupFolderResponse
+	35, // [35:43] is the sub-list for method output_type
+	27, // [27:35] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_backup_proto_init() }
@@ -1719,6 +1945,7 @@ func file_warren_v1_backup_proto_init() {
 	}
 	file_warren_v1_access_proto_init()
 	file_warren_v1_backup_node_proto_init()
+	file_warren_v1_copy_proto_init()
 	file_warren_v1_schedule_proto_init()
 	file_warren_v1_since_proto_init()
 	file_warren_v1_stack_proto_init()
@@ -1729,7 +1956,7 @@ func file_warren_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_backup_proto_rawDesc), len(file_warren_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

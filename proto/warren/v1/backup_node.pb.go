@@ -218,9 +218,11 @@ type RepositoryAccess struct {
 	// The id of the key that the password opens.
 	KeyId string `protobuf:"bytes,3,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
 	// The snapshot to restore. In a backup: the previous snapshot, if there is one.
-	Snapshot      string `protobuf:"bytes,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Snapshot string `protobuf:"bytes,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// restic starts with an empty cache, which the node deletes afterwards.
+	TemporaryCache bool `protobuf:"varint,5,opt,name=temporary_cache,json=temporaryCache,proto3" json:"temporary_cache,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RepositoryAccess) Reset() {
@@ -279,6 +281,13 @@ func (x *RepositoryAccess) GetSnapshot() string {
 		return x.Snapshot
 	}
 	return ""
+}
+
+func (x *RepositoryAccess) GetTemporaryCache() bool {
+	if x != nil {
+		return x.TemporaryCache
+	}
+	return false
 }
 
 // Asks a node for its parts of a stack's backup. The leader then sends steps, and the agent answers each
@@ -551,6 +560,7 @@ type NodeBackupResult struct {
 	// Why the part is left out, or what it lacks, as text.
 	Warning       string `protobuf:"bytes,7,opt,name=warning,proto3" json:"warning,omitempty"`
 	Unwritten     bool   `protobuf:"varint,8,opt,name=unwritten,proto3" json:"unwritten,omitempty"`
+	File          bool   `protobuf:"varint,9,opt,name=file,proto3" json:"file,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -641,6 +651,13 @@ func (x *NodeBackupResult) GetUnwritten() bool {
 	return false
 }
 
+func (x *NodeBackupResult) GetFile() bool {
+	if x != nil {
+		return x.File
+	}
+	return false
+}
+
 // Asks a node to write the new files of a volume or a folder to its disk, beside the present ones.
 // Without `repository` and `from_volume_id`, the new folder is empty.
 type StageRestorePurpose struct {
@@ -653,7 +670,9 @@ type StageRestorePurpose struct {
 	// For NodeData.node_path: fail if the path has files, because no backup would keep them.
 	OnlyIfEmpty bool `protobuf:"varint,5,opt,name=only_if_empty,json=onlyIfEmpty,proto3" json:"only_if_empty,omitempty"`
 	// The same as in BackupPart. Deploys go on updating the restored files.
-	Unwritten     bool `protobuf:"varint,6,opt,name=unwritten,proto3" json:"unwritten,omitempty"`
+	Unwritten bool `protobuf:"varint,6,opt,name=unwritten,proto3" json:"unwritten,omitempty"`
+	// Fail if less than this stays free on the disk.
+	KeepFreeBytes int64 `protobuf:"varint,7,opt,name=keep_free_bytes,json=keepFreeBytes,proto3" json:"keep_free_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -728,6 +747,13 @@ func (x *StageRestorePurpose) GetUnwritten() bool {
 		return x.Unwritten
 	}
 	return false
+}
+
+func (x *StageRestorePurpose) GetKeepFreeBytes() int64 {
+	if x != nil {
+		return x.KeepFreeBytes
+	}
+	return 0
 }
 
 // Asks a node to run a command in a task, with the stored output of a backup command as its input.
@@ -860,12 +886,13 @@ const file_warren_v1_backup_node_proto_rawDesc = "" +
 	"\x1bwarren/v1/backup_node.proto\x12\twarren.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x15warren/v1/since.proto\x1a\x16warren/v1/volume.proto\"b\n" +
 	"\bNodeData\x121\n" +
 	"\x06volume\x18\x01 \x01(\v2\x11.warren.v1.VolumeB\x06ҥ\x19\x02\b\x05R\x06volume\x12#\n" +
-	"\tnode_path\x18\x02 \x01(\tB\x06ҥ\x19\x02\b\x05R\bnodePath\"z\n" +
+	"\tnode_path\x18\x02 \x01(\tB\x06ҥ\x19\x02\b\x05R\bnodePath\"\xa3\x01\n" +
 	"\x10RepositoryAccess\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\bpassword\x18\x02 \x01(\tB\x03\x80\x01\x01R\bpassword\x12\x15\n" +
 	"\x06key_id\x18\x03 \x01(\tR\x05keyId\x12\x1a\n" +
-	"\bsnapshot\x18\x04 \x01(\tR\bsnapshot\"\xf8\x01\n" +
+	"\bsnapshot\x18\x04 \x01(\tR\bsnapshot\x12'\n" +
+	"\x0ftemporary_cache\x18\x05 \x01(\bR\x0etemporaryCache\"\xf8\x01\n" +
 	"\rBackUpPurpose\x12/\n" +
 	"\x05parts\x18\x01 \x03(\v2\x19.warren.v1.NodeBackupPartR\x05parts\x126\n" +
 	"\tmax_pause\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\bmaxPause\x12:\n" +
@@ -890,7 +917,7 @@ const file_warren_v1_backup_node_proto_rawDesc = "" +
 	"\x04done\x18\x04 \x01(\bR\x04done\x125\n" +
 	"\aresults\x18\x05 \x03(\v2\x1b.warren.v1.NodeBackupResultR\aresults\x12/\n" +
 	"\x05pause\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x05pause\x12\x14\n" +
-	"\x05final\x18\a \x01(\bR\x05final\"\x99\x02\n" +
+	"\x05final\x18\a \x01(\bR\x05final\"\xad\x02\n" +
 	"\x10NodeBackupResult\x12/\n" +
 	"\x06method\x18\x01 \x01(\x0e2\x17.warren.v1.BackupMethodR\x06method\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x1d\n" +
@@ -902,7 +929,8 @@ const file_warren_v1_backup_node_proto_rawDesc = "" +
 	"\n" +
 	"free_bytes\x18\x06 \x01(\x03R\tfreeBytes\x12\x18\n" +
 	"\awarning\x18\a \x01(\tR\awarning\x12\x1c\n" +
-	"\tunwritten\x18\b \x01(\bR\tunwritten\"\x82\x02\n" +
+	"\tunwritten\x18\b \x01(\bR\tunwritten\x12\x12\n" +
+	"\x04file\x18\t \x01(\bR\x04file\"\xaa\x02\n" +
 	"\x13StageRestorePurpose\x12\x1d\n" +
 	"\n" +
 	"restore_id\x18\x01 \x01(\tR\trestoreId\x12'\n" +
@@ -912,7 +940,8 @@ const file_warren_v1_backup_node_proto_rawDesc = "" +
 	"repository\x12$\n" +
 	"\x0efrom_volume_id\x18\x04 \x01(\tR\ffromVolumeId\x12\"\n" +
 	"\ronly_if_empty\x18\x05 \x01(\bR\vonlyIfEmpty\x12\x1c\n" +
-	"\tunwritten\x18\x06 \x01(\bR\tunwritten\"\x87\x01\n" +
+	"\tunwritten\x18\x06 \x01(\bR\tunwritten\x12&\n" +
+	"\x0fkeep_free_bytes\x18\a \x01(\x03R\rkeepFreeBytes\"\x87\x01\n" +
 	"\x15RestoreCommandPurpose\x12;\n" +
 	"\n" +
 	"repository\x18\x01 \x01(\v2\x1b.warren.v1.RepositoryAccessR\n" +

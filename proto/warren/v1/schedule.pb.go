@@ -472,6 +472,7 @@ type ScheduleSpec struct {
 	//	*ScheduleSpec_ClusterBackup
 	//	*ScheduleSpec_VolumeBackup
 	//	*ScheduleSpec_StackBackup
+	//	*ScheduleSpec_Rehearsal
 	Action        isScheduleSpec_Action `protobuf_oneof:"action"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -599,6 +600,15 @@ func (x *ScheduleSpec) GetStackBackup() *ScheduledStackBackup {
 	return nil
 }
 
+func (x *ScheduleSpec) GetRehearsal() *ScheduledRehearsal {
+	if x != nil {
+		if x, ok := x.Action.(*ScheduleSpec_Rehearsal); ok {
+			return x.Rehearsal
+		}
+	}
+	return nil
+}
+
 type isScheduleSpec_Action interface {
 	isScheduleSpec_Action()
 }
@@ -624,6 +634,11 @@ type ScheduleSpec_StackBackup struct {
 	StackBackup *ScheduledStackBackup `protobuf:"bytes,11,opt,name=stack_backup,json=stackBackup,proto3,oneof"`
 }
 
+type ScheduleSpec_Rehearsal struct {
+	// Each run restores the newest backup of a stack as a copy, tests the copy, and removes it.
+	Rehearsal *ScheduledRehearsal `protobuf:"bytes,12,opt,name=rehearsal,proto3,oneof"`
+}
+
 func (*ScheduleSpec_Job) isScheduleSpec_Action() {}
 
 func (*ScheduleSpec_ClusterBackup) isScheduleSpec_Action() {}
@@ -631,6 +646,61 @@ func (*ScheduleSpec_ClusterBackup) isScheduleSpec_Action() {}
 func (*ScheduleSpec_VolumeBackup) isScheduleSpec_Action() {}
 
 func (*ScheduleSpec_StackBackup) isScheduleSpec_Action() {}
+
+func (*ScheduleSpec_Rehearsal) isScheduleSpec_Action() {}
+
+type ScheduledRehearsal struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Stack string                 `protobuf:"bytes,1,opt,name=stack,proto3" json:"stack,omitempty"`
+	// The time for the start of the services and for the checks. Default: 30 minutes.
+	Timeout       *durationpb.Duration `protobuf:"bytes,2,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduledRehearsal) Reset() {
+	*x = ScheduledRehearsal{}
+	mi := &file_warren_v1_schedule_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduledRehearsal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduledRehearsal) ProtoMessage() {}
+
+func (x *ScheduledRehearsal) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_schedule_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduledRehearsal.ProtoReflect.Descriptor instead.
+func (*ScheduledRehearsal) Descriptor() ([]byte, []int) {
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ScheduledRehearsal) GetStack() string {
+	if x != nil {
+		return x.Stack
+	}
+	return ""
+}
+
+func (x *ScheduledRehearsal) GetTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
 
 // Where scheduled backups go, and how many are kept.
 type ScheduledBackup struct {
@@ -649,7 +719,7 @@ type ScheduledBackup struct {
 
 func (x *ScheduledBackup) Reset() {
 	*x = ScheduledBackup{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[4]
+	mi := &file_warren_v1_schedule_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -661,7 +731,7 @@ func (x *ScheduledBackup) String() string {
 func (*ScheduledBackup) ProtoMessage() {}
 
 func (x *ScheduledBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[4]
+	mi := &file_warren_v1_schedule_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -674,7 +744,7 @@ func (x *ScheduledBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduledBackup.ProtoReflect.Descriptor instead.
 func (*ScheduledBackup) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{4}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ScheduledBackup) GetTo() string {
@@ -720,7 +790,7 @@ type S3Settings struct {
 
 func (x *S3Settings) Reset() {
 	*x = S3Settings{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[5]
+	mi := &file_warren_v1_schedule_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -732,7 +802,7 @@ func (x *S3Settings) String() string {
 func (*S3Settings) ProtoMessage() {}
 
 func (x *S3Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[5]
+	mi := &file_warren_v1_schedule_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -745,7 +815,7 @@ func (x *S3Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use S3Settings.ProtoReflect.Descriptor instead.
 func (*S3Settings) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{5}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *S3Settings) GetEndpoint() string {
@@ -784,7 +854,7 @@ type ScheduledVolumeBackup struct {
 
 func (x *ScheduledVolumeBackup) Reset() {
 	*x = ScheduledVolumeBackup{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[6]
+	mi := &file_warren_v1_schedule_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -796,7 +866,7 @@ func (x *ScheduledVolumeBackup) String() string {
 func (*ScheduledVolumeBackup) ProtoMessage() {}
 
 func (x *ScheduledVolumeBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[6]
+	mi := &file_warren_v1_schedule_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -809,7 +879,7 @@ func (x *ScheduledVolumeBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduledVolumeBackup.ProtoReflect.Descriptor instead.
 func (*ScheduledVolumeBackup) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{6}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ScheduledVolumeBackup) GetVolume() string {
@@ -859,7 +929,7 @@ type ScheduledStackBackup struct {
 
 func (x *ScheduledStackBackup) Reset() {
 	*x = ScheduledStackBackup{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[7]
+	mi := &file_warren_v1_schedule_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -871,7 +941,7 @@ func (x *ScheduledStackBackup) String() string {
 func (*ScheduledStackBackup) ProtoMessage() {}
 
 func (x *ScheduledStackBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[7]
+	mi := &file_warren_v1_schedule_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -884,7 +954,7 @@ func (x *ScheduledStackBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduledStackBackup.ProtoReflect.Descriptor instead.
 func (*ScheduledStackBackup) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{7}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ScheduledStackBackup) GetStack() string {
@@ -970,7 +1040,7 @@ type ScheduleRun struct {
 
 func (x *ScheduleRun) Reset() {
 	*x = ScheduleRun{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[8]
+	mi := &file_warren_v1_schedule_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -982,7 +1052,7 @@ func (x *ScheduleRun) String() string {
 func (*ScheduleRun) ProtoMessage() {}
 
 func (x *ScheduleRun) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[8]
+	mi := &file_warren_v1_schedule_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -995,7 +1065,7 @@ func (x *ScheduleRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleRun.ProtoReflect.Descriptor instead.
 func (*ScheduleRun) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{8}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ScheduleRun) GetNumber() uint64 {
@@ -1137,7 +1207,7 @@ type CreateScheduleRequest struct {
 
 func (x *CreateScheduleRequest) Reset() {
 	*x = CreateScheduleRequest{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[9]
+	mi := &file_warren_v1_schedule_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1149,7 +1219,7 @@ func (x *CreateScheduleRequest) String() string {
 func (*CreateScheduleRequest) ProtoMessage() {}
 
 func (x *CreateScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[9]
+	mi := &file_warren_v1_schedule_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1162,7 +1232,7 @@ func (x *CreateScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateScheduleRequest.ProtoReflect.Descriptor instead.
 func (*CreateScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{9}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CreateScheduleRequest) GetSpec() *ScheduleSpec {
@@ -1197,7 +1267,7 @@ type CreateScheduleResponse struct {
 
 func (x *CreateScheduleResponse) Reset() {
 	*x = CreateScheduleResponse{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[10]
+	mi := &file_warren_v1_schedule_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1209,7 +1279,7 @@ func (x *CreateScheduleResponse) String() string {
 func (*CreateScheduleResponse) ProtoMessage() {}
 
 func (x *CreateScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[10]
+	mi := &file_warren_v1_schedule_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1222,7 +1292,7 @@ func (x *CreateScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateScheduleResponse.ProtoReflect.Descriptor instead.
 func (*CreateScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{10}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CreateScheduleResponse) GetSchedule() *Schedule {
@@ -1251,7 +1321,7 @@ type ListSchedulesRequest struct {
 
 func (x *ListSchedulesRequest) Reset() {
 	*x = ListSchedulesRequest{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[11]
+	mi := &file_warren_v1_schedule_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1333,7 @@ func (x *ListSchedulesRequest) String() string {
 func (*ListSchedulesRequest) ProtoMessage() {}
 
 func (x *ListSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[11]
+	mi := &file_warren_v1_schedule_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1346,7 @@ func (x *ListSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{11}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListSchedulesRequest) GetPageSize() uint32 {
@@ -1304,7 +1374,7 @@ type ListSchedulesResponse struct {
 
 func (x *ListSchedulesResponse) Reset() {
 	*x = ListSchedulesResponse{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[12]
+	mi := &file_warren_v1_schedule_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1316,7 +1386,7 @@ func (x *ListSchedulesResponse) String() string {
 func (*ListSchedulesResponse) ProtoMessage() {}
 
 func (x *ListSchedulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[12]
+	mi := &file_warren_v1_schedule_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1329,7 +1399,7 @@ func (x *ListSchedulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSchedulesResponse.ProtoReflect.Descriptor instead.
 func (*ListSchedulesResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{12}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListSchedulesResponse) GetSchedules() []*Schedule {
@@ -1355,7 +1425,7 @@ type GetScheduleRequest struct {
 
 func (x *GetScheduleRequest) Reset() {
 	*x = GetScheduleRequest{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[13]
+	mi := &file_warren_v1_schedule_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1437,7 @@ func (x *GetScheduleRequest) String() string {
 func (*GetScheduleRequest) ProtoMessage() {}
 
 func (x *GetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[13]
+	mi := &file_warren_v1_schedule_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1450,7 @@ func (x *GetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*GetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{13}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetScheduleRequest) GetName() string {
@@ -1399,7 +1469,7 @@ type GetScheduleResponse struct {
 
 func (x *GetScheduleResponse) Reset() {
 	*x = GetScheduleResponse{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[14]
+	mi := &file_warren_v1_schedule_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1411,7 +1481,7 @@ func (x *GetScheduleResponse) String() string {
 func (*GetScheduleResponse) ProtoMessage() {}
 
 func (x *GetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[14]
+	mi := &file_warren_v1_schedule_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1424,7 +1494,7 @@ func (x *GetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*GetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{14}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetScheduleResponse) GetSchedule() *Schedule {
@@ -1449,7 +1519,7 @@ type UpdateScheduleRequest struct {
 
 func (x *UpdateScheduleRequest) Reset() {
 	*x = UpdateScheduleRequest{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[15]
+	mi := &file_warren_v1_schedule_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1461,7 +1531,7 @@ func (x *UpdateScheduleRequest) String() string {
 func (*UpdateScheduleRequest) ProtoMessage() {}
 
 func (x *UpdateScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[15]
+	mi := &file_warren_v1_schedule_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1474,7 +1544,7 @@ func (x *UpdateScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateScheduleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{15}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UpdateScheduleRequest) GetSpec() *ScheduleSpec {
@@ -1509,7 +1579,7 @@ type UpdateScheduleResponse struct {
 
 func (x *UpdateScheduleResponse) Reset() {
 	*x = UpdateScheduleResponse{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[16]
+	mi := &file_warren_v1_schedule_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1521,7 +1591,7 @@ func (x *UpdateScheduleResponse) String() string {
 func (*UpdateScheduleResponse) ProtoMessage() {}
 
 func (x *UpdateScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[16]
+	mi := &file_warren_v1_schedule_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1534,7 +1604,7 @@ func (x *UpdateScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateScheduleResponse.ProtoReflect.Descriptor instead.
 func (*UpdateScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{16}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *UpdateScheduleResponse) GetSchedule() *Schedule {
@@ -1560,7 +1630,7 @@ type RunScheduleRequest struct {
 
 func (x *RunScheduleRequest) Reset() {
 	*x = RunScheduleRequest{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[17]
+	mi := &file_warren_v1_schedule_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1572,7 +1642,7 @@ func (x *RunScheduleRequest) String() string {
 func (*RunScheduleRequest) ProtoMessage() {}
 
 func (x *RunScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[17]
+	mi := &file_warren_v1_schedule_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1585,7 +1655,7 @@ func (x *RunScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunScheduleRequest.ProtoReflect.Descriptor instead.
 func (*RunScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{17}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RunScheduleRequest) GetName() string {
@@ -1606,7 +1676,7 @@ type RunScheduleResponse struct {
 
 func (x *RunScheduleResponse) Reset() {
 	*x = RunScheduleResponse{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[18]
+	mi := &file_warren_v1_schedule_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1618,7 +1688,7 @@ func (x *RunScheduleResponse) String() string {
 func (*RunScheduleResponse) ProtoMessage() {}
 
 func (x *RunScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[18]
+	mi := &file_warren_v1_schedule_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1631,7 +1701,7 @@ func (x *RunScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunScheduleResponse.ProtoReflect.Descriptor instead.
 func (*RunScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{18}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RunScheduleResponse) GetSchedule() *Schedule {
@@ -1657,7 +1727,7 @@ type DeleteScheduleRequest struct {
 
 func (x *DeleteScheduleRequest) Reset() {
 	*x = DeleteScheduleRequest{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[19]
+	mi := &file_warren_v1_schedule_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1669,7 +1739,7 @@ func (x *DeleteScheduleRequest) String() string {
 func (*DeleteScheduleRequest) ProtoMessage() {}
 
 func (x *DeleteScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[19]
+	mi := &file_warren_v1_schedule_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1682,7 +1752,7 @@ func (x *DeleteScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*DeleteScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{19}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeleteScheduleRequest) GetName() string {
@@ -1701,7 +1771,7 @@ type DeleteScheduleResponse struct {
 
 func (x *DeleteScheduleResponse) Reset() {
 	*x = DeleteScheduleResponse{}
-	mi := &file_warren_v1_schedule_proto_msgTypes[20]
+	mi := &file_warren_v1_schedule_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1713,7 +1783,7 @@ func (x *DeleteScheduleResponse) String() string {
 func (*DeleteScheduleResponse) ProtoMessage() {}
 
 func (x *DeleteScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_schedule_proto_msgTypes[20]
+	mi := &file_warren_v1_schedule_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1726,7 +1796,7 @@ func (x *DeleteScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteScheduleResponse.ProtoReflect.Descriptor instead.
 func (*DeleteScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{20}
+	return file_warren_v1_schedule_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DeleteScheduleResponse) GetSchedule() *Schedule {
@@ -1762,7 +1832,7 @@ const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\vnew_data_id\x18\x04 \x01(\tR\tnewDataId\"F\n" +
 	"\bRunOrder\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x0e\n" +
-	"\x02by\x18\x02 \x01(\tR\x02by\"\xc7\x05\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\"\xa2\x06\n" +
 	"\fScheduleSpec\x12\x1d\n" +
 	"\x04name\x18\x01 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x182R\x04name\x12V\n" +
 	"\x06labels\x18\x02 \x03(\v2#.warren.v1.ScheduleSpec.LabelsEntryB\x19\xbaH\x16\x9a\x01\x13\x10\x80\x02\"\ar\x05\x10\x01\x18\x80\x02*\x05r\x03\x18\x80 R\x06labels\x12\x1e\n" +
@@ -1776,11 +1846,15 @@ const file_warren_v1_schedule_proto_rawDesc = "" +
 	"\x0ecluster_backup\x18\t \x01(\v2\x1a.warren.v1.ScheduledBackupH\x00R\rclusterBackup\x12G\n" +
 	"\rvolume_backup\x18\n" +
 	" \x01(\v2 .warren.v1.ScheduledVolumeBackupH\x00R\fvolumeBackup\x12a\n" +
-	"\fstack_backup\x18\v \x01(\v2\x1f.warren.v1.ScheduledStackBackupB\x1bҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksH\x00R\vstackBackup\x1a9\n" +
+	"\fstack_backup\x18\v \x01(\v2\x1f.warren.v1.ScheduledStackBackupB\x1bҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksH\x00R\vstackBackup\x12Y\n" +
+	"\trehearsal\x18\f \x01(\v2\x1d.warren.v1.ScheduledRehearsalB\x1aҥ\x19\x16\b\x05\x10\x01\x1a\x10copies of stacksH\x00R\trehearsal\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
-	"\x06action\x12\x05\xbaH\x02\b\x01\"\xab\x01\n" +
+	"\x06action\x12\x05\xbaH\x02\b\x01\"\x98\x01\n" +
+	"\x12ScheduledRehearsal\x12=\n" +
+	"\x05stack\x18\x01 \x01(\tB'\xbaH\x1e\xc8\x01\x01r\x19\x18>2\x15^[a-z0-9][a-z0-9_-]*$ҥ\x19\x02\b\x05R\x05stack\x12C\n" +
+	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x0e\xbaH\x05\xaa\x01\x02*\x00ҥ\x19\x02\b\x05R\atimeout\"\xab\x01\n" +
 	"\x0fScheduledBackup\x12\x1a\n" +
 	"\x02to\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\x80 R\x02to\x12\x1d\n" +
@@ -1914,7 +1988,7 @@ func file_warren_v1_schedule_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_schedule_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_warren_v1_schedule_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_warren_v1_schedule_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_warren_v1_schedule_proto_goTypes = []any{
 	(OverlapPolicy)(0),             // 0: warren.v1.OverlapPolicy
 	(MissedRunPolicy)(0),           // 1: warren.v1.MissedRunPolicy
@@ -1923,79 +1997,82 @@ var file_warren_v1_schedule_proto_goTypes = []any{
 	(*LostCopy)(nil),               // 4: warren.v1.LostCopy
 	(*RunOrder)(nil),               // 5: warren.v1.RunOrder
 	(*ScheduleSpec)(nil),           // 6: warren.v1.ScheduleSpec
-	(*ScheduledBackup)(nil),        // 7: warren.v1.ScheduledBackup
-	(*S3Settings)(nil),             // 8: warren.v1.S3Settings
-	(*ScheduledVolumeBackup)(nil),  // 9: warren.v1.ScheduledVolumeBackup
-	(*ScheduledStackBackup)(nil),   // 10: warren.v1.ScheduledStackBackup
-	(*ScheduleRun)(nil),            // 11: warren.v1.ScheduleRun
-	(*CreateScheduleRequest)(nil),  // 12: warren.v1.CreateScheduleRequest
-	(*CreateScheduleResponse)(nil), // 13: warren.v1.CreateScheduleResponse
-	(*ListSchedulesRequest)(nil),   // 14: warren.v1.ListSchedulesRequest
-	(*ListSchedulesResponse)(nil),  // 15: warren.v1.ListSchedulesResponse
-	(*GetScheduleRequest)(nil),     // 16: warren.v1.GetScheduleRequest
-	(*GetScheduleResponse)(nil),    // 17: warren.v1.GetScheduleResponse
-	(*UpdateScheduleRequest)(nil),  // 18: warren.v1.UpdateScheduleRequest
-	(*UpdateScheduleResponse)(nil), // 19: warren.v1.UpdateScheduleResponse
-	(*RunScheduleRequest)(nil),     // 20: warren.v1.RunScheduleRequest
-	(*RunScheduleResponse)(nil),    // 21: warren.v1.RunScheduleResponse
-	(*DeleteScheduleRequest)(nil),  // 22: warren.v1.DeleteScheduleRequest
-	(*DeleteScheduleResponse)(nil), // 23: warren.v1.DeleteScheduleResponse
-	nil,                            // 24: warren.v1.ScheduleSpec.LabelsEntry
-	(*Meta)(nil),                   // 25: warren.v1.Meta
-	(*timestamppb.Timestamp)(nil),  // 26: google.protobuf.Timestamp
-	(*ServiceSpec)(nil),            // 27: warren.v1.ServiceSpec
-	(*durationpb.Duration)(nil),    // 28: google.protobuf.Duration
+	(*ScheduledRehearsal)(nil),     // 7: warren.v1.ScheduledRehearsal
+	(*ScheduledBackup)(nil),        // 8: warren.v1.ScheduledBackup
+	(*S3Settings)(nil),             // 9: warren.v1.S3Settings
+	(*ScheduledVolumeBackup)(nil),  // 10: warren.v1.ScheduledVolumeBackup
+	(*ScheduledStackBackup)(nil),   // 11: warren.v1.ScheduledStackBackup
+	(*ScheduleRun)(nil),            // 12: warren.v1.ScheduleRun
+	(*CreateScheduleRequest)(nil),  // 13: warren.v1.CreateScheduleRequest
+	(*CreateScheduleResponse)(nil), // 14: warren.v1.CreateScheduleResponse
+	(*ListSchedulesRequest)(nil),   // 15: warren.v1.ListSchedulesRequest
+	(*ListSchedulesResponse)(nil),  // 16: warren.v1.ListSchedulesResponse
+	(*GetScheduleRequest)(nil),     // 17: warren.v1.GetScheduleRequest
+	(*GetScheduleResponse)(nil),    // 18: warren.v1.GetScheduleResponse
+	(*UpdateScheduleRequest)(nil),  // 19: warren.v1.UpdateScheduleRequest
+	(*UpdateScheduleResponse)(nil), // 20: warren.v1.UpdateScheduleResponse
+	(*RunScheduleRequest)(nil),     // 21: warren.v1.RunScheduleRequest
+	(*RunScheduleResponse)(nil),    // 22: warren.v1.RunScheduleResponse
+	(*DeleteScheduleRequest)(nil),  // 23: warren.v1.DeleteScheduleRequest
+	(*DeleteScheduleResponse)(nil), // 24: warren.v1.DeleteScheduleResponse
+	nil,                            // 25: warren.v1.ScheduleSpec.LabelsEntry
+	(*Meta)(nil),                   // 26: warren.v1.Meta
+	(*timestamppb.Timestamp)(nil),  // 27: google.protobuf.Timestamp
+	(*ServiceSpec)(nil),            // 28: warren.v1.ServiceSpec
+	(*durationpb.Duration)(nil),    // 29: google.protobuf.Duration
 }
 var file_warren_v1_schedule_proto_depIdxs = []int32{
-	25, // 0: warren.v1.Schedule.meta:type_name -> warren.v1.Meta
+	26, // 0: warren.v1.Schedule.meta:type_name -> warren.v1.Meta
 	6,  // 1: warren.v1.Schedule.spec:type_name -> warren.v1.ScheduleSpec
-	26, // 2: warren.v1.Schedule.next_at:type_name -> google.protobuf.Timestamp
-	11, // 3: warren.v1.Schedule.runs:type_name -> warren.v1.ScheduleRun
+	27, // 2: warren.v1.Schedule.next_at:type_name -> google.protobuf.Timestamp
+	12, // 3: warren.v1.Schedule.runs:type_name -> warren.v1.ScheduleRun
 	5,  // 4: warren.v1.Schedule.orders:type_name -> warren.v1.RunOrder
 	4,  // 5: warren.v1.Schedule.lost_copy:type_name -> warren.v1.LostCopy
-	26, // 6: warren.v1.LostCopy.at:type_name -> google.protobuf.Timestamp
-	26, // 7: warren.v1.RunOrder.at:type_name -> google.protobuf.Timestamp
-	24, // 8: warren.v1.ScheduleSpec.labels:type_name -> warren.v1.ScheduleSpec.LabelsEntry
+	27, // 6: warren.v1.LostCopy.at:type_name -> google.protobuf.Timestamp
+	27, // 7: warren.v1.RunOrder.at:type_name -> google.protobuf.Timestamp
+	25, // 8: warren.v1.ScheduleSpec.labels:type_name -> warren.v1.ScheduleSpec.LabelsEntry
 	0,  // 9: warren.v1.ScheduleSpec.overlap:type_name -> warren.v1.OverlapPolicy
 	1,  // 10: warren.v1.ScheduleSpec.missed:type_name -> warren.v1.MissedRunPolicy
-	27, // 11: warren.v1.ScheduleSpec.job:type_name -> warren.v1.ServiceSpec
-	7,  // 12: warren.v1.ScheduleSpec.cluster_backup:type_name -> warren.v1.ScheduledBackup
-	9,  // 13: warren.v1.ScheduleSpec.volume_backup:type_name -> warren.v1.ScheduledVolumeBackup
-	10, // 14: warren.v1.ScheduleSpec.stack_backup:type_name -> warren.v1.ScheduledStackBackup
-	8,  // 15: warren.v1.ScheduledBackup.s3:type_name -> warren.v1.S3Settings
-	7,  // 16: warren.v1.ScheduledVolumeBackup.backup:type_name -> warren.v1.ScheduledBackup
-	7,  // 17: warren.v1.ScheduledStackBackup.backup:type_name -> warren.v1.ScheduledBackup
-	28, // 18: warren.v1.ScheduledStackBackup.max_pause:type_name -> google.protobuf.Duration
-	28, // 19: warren.v1.ScheduledStackBackup.keep_within:type_name -> google.protobuf.Duration
-	26, // 20: warren.v1.ScheduleRun.due_at:type_name -> google.protobuf.Timestamp
-	26, // 21: warren.v1.ScheduleRun.started_at:type_name -> google.protobuf.Timestamp
-	26, // 22: warren.v1.ScheduleRun.ended_at:type_name -> google.protobuf.Timestamp
-	2,  // 23: warren.v1.ScheduleRun.state:type_name -> warren.v1.ScheduleRunState
-	6,  // 24: warren.v1.CreateScheduleRequest.spec:type_name -> warren.v1.ScheduleSpec
-	3,  // 25: warren.v1.CreateScheduleResponse.schedule:type_name -> warren.v1.Schedule
-	3,  // 26: warren.v1.ListSchedulesResponse.schedules:type_name -> warren.v1.Schedule
-	3,  // 27: warren.v1.GetScheduleResponse.schedule:type_name -> warren.v1.Schedule
-	6,  // 28: warren.v1.UpdateScheduleRequest.spec:type_name -> warren.v1.ScheduleSpec
-	3,  // 29: warren.v1.UpdateScheduleResponse.schedule:type_name -> warren.v1.Schedule
-	3,  // 30: warren.v1.RunScheduleResponse.schedule:type_name -> warren.v1.Schedule
-	3,  // 31: warren.v1.DeleteScheduleResponse.schedule:type_name -> warren.v1.Schedule
-	12, // 32: warren.v1.ScheduleService.CreateSchedule:input_type -> warren.v1.CreateScheduleRequest
-	14, // 33: warren.v1.ScheduleService.ListSchedules:input_type -> warren.v1.ListSchedulesRequest
-	16, // 34: warren.v1.ScheduleService.GetSchedule:input_type -> warren.v1.GetScheduleRequest
-	18, // 35: warren.v1.ScheduleService.UpdateSchedule:input_type -> warren.v1.UpdateScheduleRequest
-	20, // 36: warren.v1.ScheduleService.RunSchedule:input_type -> warren.v1.RunScheduleRequest
-	22, // 37: warren.v1.ScheduleService.DeleteSchedule:input_type -> warren.v1.DeleteScheduleRequest
-	13, // 38: warren.v1.ScheduleService.CreateSchedule:output_type -> warren.v1.CreateScheduleResponse
-	15, // 39: warren.v1.ScheduleService.ListSchedules:output_type -> warren.v1.ListSchedulesResponse
-	17, // 40: warren.v1.ScheduleService.GetSchedule:output_type -> warren.v1.GetScheduleResponse
-	19, // 41: warren.v1.ScheduleService.UpdateSchedule:output_type -> warren.v1.UpdateScheduleResponse
-	21, // 42: warren.v1.ScheduleService.RunSchedule:output_type -> warren.v1.RunScheduleResponse
-	23, // 43: warren.v1.ScheduleService.DeleteSchedule:output_type -> warren.v1.DeleteScheduleResponse
-	38, // [38:44] is the sub-list for method output_type
-	32, // [32:38] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	28, // 11: warren.v1.ScheduleSpec.job:type_name -> warren.v1.ServiceSpec
+	8,  // 12: warren.v1.ScheduleSpec.cluster_backup:type_name -> warren.v1.ScheduledBackup
+	10, // 13: warren.v1.ScheduleSpec.volume_backup:type_name -> warren.v1.ScheduledVolumeBackup
+	11, // 14: warren.v1.ScheduleSpec.stack_backup:type_name -> warren.v1.ScheduledStackBackup
+	7,  // 15: warren.v1.ScheduleSpec.rehearsal:type_name -> warren.v1.ScheduledRehearsal
+	29, // 16: warren.v1.ScheduledRehearsal.timeout:type_name -> google.protobuf.Duration
+	9,  // 17: warren.v1.ScheduledBackup.s3:type_name -> warren.v1.S3Settings
+	8,  // 18: warren.v1.ScheduledVolumeBackup.backup:type_name -> warren.v1.ScheduledBackup
+	8,  // 19: warren.v1.ScheduledStackBackup.backup:type_name -> warren.v1.ScheduledBackup
+	29, // 20: warren.v1.ScheduledStackBackup.max_pause:type_name -> google.protobuf.Duration
+	29, // 21: warren.v1.ScheduledStackBackup.keep_within:type_name -> google.protobuf.Duration
+	27, // 22: warren.v1.ScheduleRun.due_at:type_name -> google.protobuf.Timestamp
+	27, // 23: warren.v1.ScheduleRun.started_at:type_name -> google.protobuf.Timestamp
+	27, // 24: warren.v1.ScheduleRun.ended_at:type_name -> google.protobuf.Timestamp
+	2,  // 25: warren.v1.ScheduleRun.state:type_name -> warren.v1.ScheduleRunState
+	6,  // 26: warren.v1.CreateScheduleRequest.spec:type_name -> warren.v1.ScheduleSpec
+	3,  // 27: warren.v1.CreateScheduleResponse.schedule:type_name -> warren.v1.Schedule
+	3,  // 28: warren.v1.ListSchedulesResponse.schedules:type_name -> warren.v1.Schedule
+	3,  // 29: warren.v1.GetScheduleResponse.schedule:type_name -> warren.v1.Schedule
+	6,  // 30: warren.v1.UpdateScheduleRequest.spec:type_name -> warren.v1.ScheduleSpec
+	3,  // 31: warren.v1.UpdateScheduleResponse.schedule:type_name -> warren.v1.Schedule
+	3,  // 32: warren.v1.RunScheduleResponse.schedule:type_name -> warren.v1.Schedule
+	3,  // 33: warren.v1.DeleteScheduleResponse.schedule:type_name -> warren.v1.Schedule
+	13, // 34: warren.v1.ScheduleService.CreateSchedule:input_type -> warren.v1.CreateScheduleRequest
+	15, // 35: warren.v1.ScheduleService.ListSchedules:input_type -> warren.v1.ListSchedulesRequest
+	17, // 36: warren.v1.ScheduleService.GetSchedule:input_type -> warren.v1.GetScheduleRequest
+	19, // 37: warren.v1.ScheduleService.UpdateSchedule:input_type -> warren.v1.UpdateScheduleRequest
+	21, // 38: warren.v1.ScheduleService.RunSchedule:input_type -> warren.v1.RunScheduleRequest
+	23, // 39: warren.v1.ScheduleService.DeleteSchedule:input_type -> warren.v1.DeleteScheduleRequest
+	14, // 40: warren.v1.ScheduleService.CreateSchedule:output_type -> warren.v1.CreateScheduleResponse
+	16, // 41: warren.v1.ScheduleService.ListSchedules:output_type -> warren.v1.ListSchedulesResponse
+	18, // 42: warren.v1.ScheduleService.GetSchedule:output_type -> warren.v1.GetScheduleResponse
+	20, // 43: warren.v1.ScheduleService.UpdateSchedule:output_type -> warren.v1.UpdateScheduleResponse
+	22, // 44: warren.v1.ScheduleService.RunSchedule:output_type -> warren.v1.RunScheduleResponse
+	24, // 45: warren.v1.ScheduleService.DeleteSchedule:output_type -> warren.v1.DeleteScheduleResponse
+	40, // [40:46] is the sub-list for method output_type
+	34, // [34:40] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_schedule_proto_init() }
@@ -2012,15 +2089,16 @@ func file_warren_v1_schedule_proto_init() {
 		(*ScheduleSpec_ClusterBackup)(nil),
 		(*ScheduleSpec_VolumeBackup)(nil),
 		(*ScheduleSpec_StackBackup)(nil),
+		(*ScheduleSpec_Rehearsal)(nil),
 	}
-	file_warren_v1_schedule_proto_msgTypes[7].OneofWrappers = []any{}
+	file_warren_v1_schedule_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_schedule_proto_rawDesc), len(file_warren_v1_schedule_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -2123,6 +2123,12 @@ type ServiceBackup struct {
 	FileMounts []string `protobuf:"bytes,4,rep,name=file_mounts,json=fileMounts,proto3" json:"file_mounts,omitempty"`
 	// Data that is not saved.
 	SkippedMounts []string `protobuf:"bytes,5,rep,name=skipped_mounts,json=skippedMounts,proto3" json:"skipped_mounts,omitempty"`
+	// A rehearsal runs one task of the service when all other services work. It must end with exit code 0.
+	RehearsalCheck bool `protobuf:"varint,6,opt,name=rehearsal_check,json=rehearsalCheck,proto3" json:"rehearsal_check,omitempty"`
+	// A rehearsal accepts that the service starts without its data.
+	RehearsalEmpty bool `protobuf:"varint,7,opt,name=rehearsal_empty,json=rehearsalEmpty,proto3" json:"rehearsal_empty,omitempty"`
+	// Copies of the stack run the service only if they can connect to the outside.
+	NeedsOutside  bool `protobuf:"varint,8,opt,name=needs_outside,json=needsOutside,proto3" json:"needs_outside,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2190,6 +2196,27 @@ func (x *ServiceBackup) GetSkippedMounts() []string {
 		return x.SkippedMounts
 	}
 	return nil
+}
+
+func (x *ServiceBackup) GetRehearsalCheck() bool {
+	if x != nil {
+		return x.RehearsalCheck
+	}
+	return false
+}
+
+func (x *ServiceBackup) GetRehearsalEmpty() bool {
+	if x != nil {
+		return x.RehearsalEmpty
+	}
+	return false
+}
+
+func (x *ServiceBackup) GetNeedsOutside() bool {
+	if x != nil {
+		return x.NeedsOutside
+	}
+	return false
 }
 
 // Which newer images the managers install by themselves, and when. Each of them is an ordinary rollout.
@@ -5403,14 +5430,17 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\r\n" +
-	"\x04mode\x12\x05\xbaH\x02\b\x01\"\x96\x02\n" +
+	"\x04mode\x12\x05\xbaH\x02\b\x01\"\xa5\x03\n" +
 	"\rServiceBackup\x12)\n" +
 	"\acommand\x18\x01 \x03(\tB\x0f\xbaH\x06\x92\x01\x03\x10\x80\x02ҥ\x19\x02\b\x05R\acommand\x128\n" +
 	"\x0frestore_command\x18\x02 \x03(\tB\x0f\xbaH\x06\x92\x01\x03\x10\x80\x02ҥ\x19\x02\b\x05R\x0erestoreCommand\x126\n" +
 	"\x0ecommand_mounts\x18\x03 \x03(\tB\x0f\xbaH\x06\x92\x01\x03\x10\x80\x02ҥ\x19\x02\b\x05R\rcommandMounts\x120\n" +
 	"\vfile_mounts\x18\x04 \x03(\tB\x0f\xbaH\x06\x92\x01\x03\x10\x80\x02ҥ\x19\x02\b\x05R\n" +
 	"fileMounts\x126\n" +
-	"\x0eskipped_mounts\x18\x05 \x03(\tB\x0f\xbaH\x06\x92\x01\x03\x10\x80\x02ҥ\x19\x02\b\x05R\rskippedMounts\"\xbf\x02\n" +
+	"\x0eskipped_mounts\x18\x05 \x03(\tB\x0f\xbaH\x06\x92\x01\x03\x10\x80\x02ҥ\x19\x02\b\x05R\rskippedMounts\x12/\n" +
+	"\x0frehearsal_check\x18\x06 \x01(\bB\x06ҥ\x19\x02\b\x05R\x0erehearsalCheck\x12/\n" +
+	"\x0frehearsal_empty\x18\a \x01(\bB\x06ҥ\x19\x02\b\x05R\x0erehearsalEmpty\x12+\n" +
+	"\rneeds_outside\x18\b \x01(\bB\x06ҥ\x19\x02\b\x05R\fneedsOutside\"\xbf\x02\n" +
 	"\n" +
 	"AutoUpdate\x12:\n" +
 	"\x05level\x18\x01 \x01(\x0e2\x1a.warren.v1.AutoUpdateLevelB\b\xbaH\x05\x82\x01\x02\x10\x01R\x05level\x12 \n" +

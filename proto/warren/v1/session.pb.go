@@ -1365,7 +1365,9 @@ type Assignment struct {
 	FilesSince *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=files_since,json=filesSince,proto3" json:"files_since,omitempty"`
 	// The names of the services on which the task's service depends, directly or through other services.
 	// When the machine shuts down, the task stops before their tasks.
-	DependsOn     []string `protobuf:"bytes,14,rep,name=depends_on,json=dependsOn,proto3" json:"depends_on,omitempty"`
+	DependsOn []string `protobuf:"bytes,14,rep,name=depends_on,json=dependsOn,proto3" json:"depends_on,omitempty"`
+	// The stack is a copy, so the logs are deleted with the task.
+	InCopy        bool `protobuf:"varint,15,opt,name=in_copy,json=inCopy,proto3" json:"in_copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1496,6 +1498,13 @@ func (x *Assignment) GetDependsOn() []string {
 		return x.DependsOn
 	}
 	return nil
+}
+
+func (x *Assignment) GetInCopy() bool {
+	if x != nil {
+		return x.InCopy
+	}
+	return false
 }
 
 // The services of which the node has output of tasks that do not exist any more. The managers keep
@@ -7667,7 +7676,7 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\x04full\x18\x01 \x01(\bR\x04full\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12+\n" +
 	"\x05tasks\x18\x03 \x03(\v2\x15.warren.v1.AssignmentR\x05tasks\x12\x18\n" +
-	"\aremoved\x18\x04 \x03(\tR\aremoved\"\xbe\x06\n" +
+	"\aremoved\x18\x04 \x03(\tR\aremoved\"\xd7\x06\n" +
 	"\n" +
 	"Assignment\x12#\n" +
 	"\x04task\x18\x01 \x01(\v2\x0f.warren.v1.TaskR\x04task\x12'\n" +
@@ -7686,7 +7695,8 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\vfiles_since\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"filesSince\x12\x1d\n" +
 	"\n" +
-	"depends_on\x18\x0e \x03(\tR\tdependsOn\x1aA\n" +
+	"depends_on\x18\x0e \x03(\tR\tdependsOn\x12\x17\n" +
+	"\ain_copy\x18\x0f \x01(\bR\x06inCopy\x1aA\n" +
 	"\x13SecretVersionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1aM\n" +

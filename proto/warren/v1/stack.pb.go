@@ -162,7 +162,9 @@ type Stack struct {
 	// Removing the stack also deletes its volumes.
 	RemovingVolumes bool `protobuf:"varint,4,opt,name=removing_volumes,json=removingVolumes,proto3" json:"removing_volumes,omitempty"`
 	// Set from the start of a restore, until the nodes have replaced the data.
-	Restore       *StackRestore `protobuf:"bytes,5,opt,name=restore,proto3" json:"restore,omitempty"`
+	Restore *StackRestore `protobuf:"bytes,5,opt,name=restore,proto3" json:"restore,omitempty"`
+	// Set if the stack is a copy.
+	Copy          *StackCopy `protobuf:"bytes,6,opt,name=copy,proto3" json:"copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -228,6 +230,13 @@ func (x *Stack) GetRemovingVolumes() bool {
 func (x *Stack) GetRestore() *StackRestore {
 	if x != nil {
 		return x.Restore
+	}
+	return nil
+}
+
+func (x *Stack) GetCopy() *StackCopy {
+	if x != nil {
+		return x.Copy
 	}
 	return nil
 }
@@ -833,7 +842,9 @@ type StackEntry struct {
 	Used      *StackQuota `protobuf:"bytes,6,opt,name=used,proto3" json:"used,omitempty"`
 	Condition *Condition  `protobuf:"bytes,7,opt,name=condition,proto3" json:"condition,omitempty"`
 	// The time of the newest complete backup that a schedule of the stack has made.
-	LastBackupAt  *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=last_backup_at,json=lastBackupAt,proto3" json:"last_backup_at,omitempty"`
+	LastBackupAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=last_backup_at,json=lastBackupAt,proto3" json:"last_backup_at,omitempty"`
+	// The newest rehearsal that has succeeded.
+	LastRehearsal *ScheduleRun `protobuf:"bytes,9,opt,name=last_rehearsal,json=lastRehearsal,proto3" json:"last_rehearsal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -920,6 +931,13 @@ func (x *StackEntry) GetCondition() *Condition {
 func (x *StackEntry) GetLastBackupAt() *timestamppb.Timestamp {
 	if x != nil {
 		return x.LastBackupAt
+	}
+	return nil
+}
+
+func (x *StackEntry) GetLastRehearsal() *ScheduleRun {
+	if x != nil {
+		return x.LastRehearsal
 	}
 	return nil
 }
@@ -1255,7 +1273,9 @@ type DeployStackResponse struct {
 	Folders []*FolderPlan `protobuf:"bytes,5,rep,name=folders,proto3" json:"folders,omitempty"`
 	// The paths whose content the deploy needs. If one is missing, repeat the request with its digest. If
 	// it is still missing, send it with UploadStackValue, then repeat the request again.
-	Files         []*FilesPlan `protobuf:"bytes,20,rep,name=files,proto3" json:"files,omitempty"`
+	Files []*FilesPlan `protobuf:"bytes,20,rep,name=files,proto3" json:"files,omitempty"`
+	// If the stack is a copy: what the managers have changed to isolate it, as text.
+	Isolation     []string `protobuf:"bytes,21,rep,name=isolation,proto3" json:"isolation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1328,6 +1348,13 @@ func (x *DeployStackResponse) GetFolders() []*FolderPlan {
 func (x *DeployStackResponse) GetFiles() []*FilesPlan {
 	if x != nil {
 		return x.Files
+	}
+	return nil
+}
+
+func (x *DeployStackResponse) GetIsolation() []string {
+	if x != nil {
+		return x.Isolation
 	}
 	return nil
 }
@@ -2118,13 +2145,14 @@ var File_warren_v1_stack_proto protoreflect.FileDescriptor
 
 const file_warren_v1_stack_proto_rawDesc = "" +
 	"\n" +
-	"\x15warren/v1/stack.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1bwarren/v1/backup_node.proto\x1a\x16warren/v1/change.proto\x1a\x17warren/v1/cluster.proto\x1a\x19warren/v1/condition.proto\x1a\x15warren/v1/files.proto\x1a\x16warren/v1/folder.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x15warren/v1/since.proto\x1a\x16warren/v1/volume.proto\"\xdb\x01\n" +
+	"\x15warren/v1/stack.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1bwarren/v1/backup_node.proto\x1a\x16warren/v1/change.proto\x1a\x17warren/v1/cluster.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/copy.proto\x1a\x15warren/v1/files.proto\x1a\x16warren/v1/folder.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x15warren/v1/since.proto\x1a\x16warren/v1/volume.proto\"\xa1\x02\n" +
 	"\x05Stack\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x16\n" +
 	"\x06deploy\x18\x02 \x01(\x04R\x06deploy\x12\x1a\n" +
 	"\bremoving\x18\x03 \x01(\bR\bremoving\x12)\n" +
 	"\x10removing_volumes\x18\x04 \x01(\bR\x0fremovingVolumes\x12N\n" +
-	"\arestore\x18\x05 \x01(\v2\x17.warren.v1.StackRestoreB\x1bҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\arestore\"\xd3\x01\n" +
+	"\arestore\x18\x05 \x01(\v2\x17.warren.v1.StackRestoreB\x1bҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\arestore\x12D\n" +
+	"\x04copy\x18\x06 \x01(\v2\x14.warren.v1.StackCopyB\x1aҥ\x19\x16\b\x05\x10\x01\x1a\x10copies of stacksR\x04copy\"\xd3\x01\n" +
 	"\fStackRestore\x12\x16\n" +
 	"\x02id\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x05R\x02id\x12'\n" +
 	"\vwhole_stack\x18\x02 \x01(\bB\x06ҥ\x19\x02\b\x05R\n" +
@@ -2180,7 +2208,7 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\"Z\n" +
 	"\vStackSecret\x121\n" +
 	"\x04spec\x18\x01 \x01(\v2\x15.warren.v1.SecretSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"\xfa\x02\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"\xb9\x03\n" +
 	"\n" +
 	"StackEntry\x12&\n" +
 	"\x05stack\x18\x01 \x01(\v2\x10.warren.v1.StackR\x05stack\x123\n" +
@@ -2190,7 +2218,8 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x05quota\x18\x05 \x01(\v2\x15.warren.v1.StackQuotaR\x05quota\x12)\n" +
 	"\x04used\x18\x06 \x01(\v2\x15.warren.v1.StackQuotaR\x04used\x122\n" +
 	"\tcondition\x18\a \x01(\v2\x14.warren.v1.ConditionR\tcondition\x12@\n" +
-	"\x0elast_backup_at\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\flastBackupAt\"\xc5\x02\n" +
+	"\x0elast_backup_at\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\flastBackupAt\x12=\n" +
+	"\x0elast_rehearsal\x18\t \x01(\v2\x16.warren.v1.ScheduleRunR\rlastRehearsal\"\xc5\x02\n" +
 	"\vStackChange\x12.\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1a.warren.v1.StackObjectKindR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12.\n" +
@@ -2222,14 +2251,15 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x06sha256\x18\x01 \x01(\fB\n" +
 	"\xbaH\x04z\x02h \x80\x01\x01R\x06sha256\x12\x1d\n" +
 	"\n" +
-	"size_bytes\x18\x02 \x01(\rR\tsizeBytes\"\x8f\x02\n" +
+	"size_bytes\x18\x02 \x01(\rR\tsizeBytes\"\xad\x02\n" +
 	"\x13DeployStackResponse\x12&\n" +
 	"\x05stack\x18\x01 \x01(\v2\x10.warren.v1.StackR\x05stack\x120\n" +
 	"\achanges\x18\x02 \x03(\v2\x16.warren.v1.StackChangeR\achanges\x12\x1a\n" +
 	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x12%\n" +
 	"\x0emissing_values\x18\x04 \x03(\rR\rmissingValues\x12/\n" +
 	"\afolders\x18\x05 \x03(\v2\x15.warren.v1.FolderPlanR\afolders\x12*\n" +
-	"\x05files\x18\x14 \x03(\v2\x14.warren.v1.FilesPlanR\x05files\"\x91\x01\n" +
+	"\x05files\x18\x14 \x03(\v2\x14.warren.v1.FilesPlanR\x05files\x12\x1c\n" +
+	"\tisolation\x18\x15 \x03(\tR\tisolation\"\x91\x01\n" +
 	"\x17UploadStackValueRequest\x123\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x15.warren.v1.SecretKindB\b\xbaH\x05\x82\x01\x02\x10\x01R\x04kind\x12\x1d\n" +
 	"\x04name\x18\x02 \x01(\tB\t\xbaH\x06r\x04\x10\x01\x18@R\x04name\x12\"\n" +
@@ -2367,99 +2397,103 @@ var file_warren_v1_stack_proto_goTypes = []any{
 	nil,                              // 32: warren.v1.DeployStackRequest.VersionsEntry
 	nil,                              // 33: warren.v1.DeleteStackResponse.KeptFoldersEntry
 	(*Meta)(nil),                     // 34: warren.v1.Meta
-	(*NodeData)(nil),                 // 35: warren.v1.NodeData
-	(*ServiceChange)(nil),            // 36: warren.v1.ServiceChange
-	(*timestamppb.Timestamp)(nil),    // 37: google.protobuf.Timestamp
-	(*ServiceSpec)(nil),              // 38: warren.v1.ServiceSpec
-	(*NetworkSpec)(nil),              // 39: warren.v1.NetworkSpec
-	(*VolumeSpec)(nil),               // 40: warren.v1.VolumeSpec
-	(*ScheduleSpec)(nil),             // 41: warren.v1.ScheduleSpec
-	(*FolderSource)(nil),             // 42: warren.v1.FolderSource
-	(*SecretSpec)(nil),               // 43: warren.v1.SecretSpec
-	(*ServiceEntry)(nil),             // 44: warren.v1.ServiceEntry
-	(*StackQuota)(nil),               // 45: warren.v1.StackQuota
-	(*Condition)(nil),                // 46: warren.v1.Condition
-	(*RolloutOverrides)(nil),         // 47: warren.v1.RolloutOverrides
-	(*FilesDigest)(nil),              // 48: warren.v1.FilesDigest
-	(*FolderPlan)(nil),               // 49: warren.v1.FolderPlan
-	(*FilesPlan)(nil),                // 50: warren.v1.FilesPlan
-	(SecretKind)(0),                  // 51: warren.v1.SecretKind
-	(*VolumeFolder)(nil),             // 52: warren.v1.VolumeFolder
+	(*StackCopy)(nil),                // 35: warren.v1.StackCopy
+	(*NodeData)(nil),                 // 36: warren.v1.NodeData
+	(*ServiceChange)(nil),            // 37: warren.v1.ServiceChange
+	(*timestamppb.Timestamp)(nil),    // 38: google.protobuf.Timestamp
+	(*ServiceSpec)(nil),              // 39: warren.v1.ServiceSpec
+	(*NetworkSpec)(nil),              // 40: warren.v1.NetworkSpec
+	(*VolumeSpec)(nil),               // 41: warren.v1.VolumeSpec
+	(*ScheduleSpec)(nil),             // 42: warren.v1.ScheduleSpec
+	(*FolderSource)(nil),             // 43: warren.v1.FolderSource
+	(*SecretSpec)(nil),               // 44: warren.v1.SecretSpec
+	(*ServiceEntry)(nil),             // 45: warren.v1.ServiceEntry
+	(*StackQuota)(nil),               // 46: warren.v1.StackQuota
+	(*Condition)(nil),                // 47: warren.v1.Condition
+	(*ScheduleRun)(nil),              // 48: warren.v1.ScheduleRun
+	(*RolloutOverrides)(nil),         // 49: warren.v1.RolloutOverrides
+	(*FilesDigest)(nil),              // 50: warren.v1.FilesDigest
+	(*FolderPlan)(nil),               // 51: warren.v1.FolderPlan
+	(*FilesPlan)(nil),                // 52: warren.v1.FilesPlan
+	(SecretKind)(0),                  // 53: warren.v1.SecretKind
+	(*VolumeFolder)(nil),             // 54: warren.v1.VolumeFolder
 }
 var file_warren_v1_stack_proto_depIdxs = []int32{
 	34, // 0: warren.v1.Stack.meta:type_name -> warren.v1.Meta
 	3,  // 1: warren.v1.Stack.restore:type_name -> warren.v1.StackRestore
-	4,  // 2: warren.v1.StackRestore.targets:type_name -> warren.v1.RestoreTarget
-	35, // 3: warren.v1.RestoreTarget.data:type_name -> warren.v1.NodeData
-	34, // 4: warren.v1.StackDeploy.meta:type_name -> warren.v1.Meta
-	8,  // 5: warren.v1.StackDeploy.spec:type_name -> warren.v1.StackSpec
-	29, // 6: warren.v1.StackDeploy.pending:type_name -> warren.v1.StackDeploy.PendingEntry
-	7,  // 7: warren.v1.StackDeploy.failures:type_name -> warren.v1.DeployFailure
-	7,  // 8: warren.v1.StackDeploy.earlier_failures:type_name -> warren.v1.DeployFailure
-	30, // 9: warren.v1.StackDeploy.changes:type_name -> warren.v1.StackDeploy.ChangesEntry
-	6,  // 10: warren.v1.StackDeploy.automatic_updates:type_name -> warren.v1.AutomaticUpdate
-	36, // 11: warren.v1.AutomaticUpdate.change:type_name -> warren.v1.ServiceChange
-	37, // 12: warren.v1.DeployFailure.at:type_name -> google.protobuf.Timestamp
-	38, // 13: warren.v1.StackSpec.services:type_name -> warren.v1.ServiceSpec
-	39, // 14: warren.v1.StackSpec.networks:type_name -> warren.v1.NetworkSpec
-	40, // 15: warren.v1.StackSpec.volumes:type_name -> warren.v1.VolumeSpec
-	9,  // 16: warren.v1.StackSpec.secrets:type_name -> warren.v1.StackSecret
-	41, // 17: warren.v1.StackSpec.schedules:type_name -> warren.v1.ScheduleSpec
-	31, // 18: warren.v1.StackSpec.replicas_in_files:type_name -> warren.v1.StackSpec.ReplicasInFilesEntry
-	42, // 19: warren.v1.StackSpec.folders:type_name -> warren.v1.FolderSource
-	43, // 20: warren.v1.StackSecret.spec:type_name -> warren.v1.SecretSpec
-	2,  // 21: warren.v1.StackEntry.stack:type_name -> warren.v1.Stack
-	44, // 22: warren.v1.StackEntry.services:type_name -> warren.v1.ServiceEntry
-	45, // 23: warren.v1.StackEntry.quota:type_name -> warren.v1.StackQuota
-	45, // 24: warren.v1.StackEntry.used:type_name -> warren.v1.StackQuota
-	46, // 25: warren.v1.StackEntry.condition:type_name -> warren.v1.Condition
-	37, // 26: warren.v1.StackEntry.last_backup_at:type_name -> google.protobuf.Timestamp
-	0,  // 27: warren.v1.StackChange.kind:type_name -> warren.v1.StackObjectKind
-	1,  // 28: warren.v1.StackChange.action:type_name -> warren.v1.StackAction
-	38, // 29: warren.v1.StackChange.before:type_name -> warren.v1.ServiceSpec
-	38, // 30: warren.v1.StackChange.after:type_name -> warren.v1.ServiceSpec
-	8,  // 31: warren.v1.DeployStackRequest.spec:type_name -> warren.v1.StackSpec
-	13, // 32: warren.v1.DeployStackRequest.value_digests:type_name -> warren.v1.ValueDigest
-	32, // 33: warren.v1.DeployStackRequest.versions:type_name -> warren.v1.DeployStackRequest.VersionsEntry
-	47, // 34: warren.v1.DeployStackRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	48, // 35: warren.v1.DeployStackRequest.files:type_name -> warren.v1.FilesDigest
-	2,  // 36: warren.v1.DeployStackResponse.stack:type_name -> warren.v1.Stack
-	11, // 37: warren.v1.DeployStackResponse.changes:type_name -> warren.v1.StackChange
-	49, // 38: warren.v1.DeployStackResponse.folders:type_name -> warren.v1.FolderPlan
-	50, // 39: warren.v1.DeployStackResponse.files:type_name -> warren.v1.FilesPlan
-	51, // 40: warren.v1.UploadStackValueRequest.kind:type_name -> warren.v1.SecretKind
-	2,  // 41: warren.v1.RollBackStackResponse.stack:type_name -> warren.v1.Stack
-	11, // 42: warren.v1.RollBackStackResponse.changes:type_name -> warren.v1.StackChange
-	49, // 43: warren.v1.RollBackStackResponse.folders:type_name -> warren.v1.FolderPlan
-	2,  // 44: warren.v1.DeleteStackResponse.stack:type_name -> warren.v1.Stack
-	33, // 45: warren.v1.DeleteStackResponse.kept_folders:type_name -> warren.v1.DeleteStackResponse.KeptFoldersEntry
-	10, // 46: warren.v1.ListStacksResponse.stacks:type_name -> warren.v1.StackEntry
-	10, // 47: warren.v1.GetStackResponse.entry:type_name -> warren.v1.StackEntry
-	5,  // 48: warren.v1.GetStackResponse.deploy:type_name -> warren.v1.StackDeploy
-	5,  // 49: warren.v1.ListStackDeploysResponse.deploys:type_name -> warren.v1.StackDeploy
-	44, // 50: warren.v1.WatchStackResponse.services:type_name -> warren.v1.ServiceEntry
-	52, // 51: warren.v1.DeleteStackResponse.KeptFoldersEntry.value:type_name -> warren.v1.VolumeFolder
-	12, // 52: warren.v1.StackService.DeployStack:input_type -> warren.v1.DeployStackRequest
-	15, // 53: warren.v1.StackService.UploadStackValue:input_type -> warren.v1.UploadStackValueRequest
-	17, // 54: warren.v1.StackService.RollBackStack:input_type -> warren.v1.RollBackStackRequest
-	19, // 55: warren.v1.StackService.DeleteStack:input_type -> warren.v1.DeleteStackRequest
-	21, // 56: warren.v1.StackService.ListStacks:input_type -> warren.v1.ListStacksRequest
-	23, // 57: warren.v1.StackService.GetStack:input_type -> warren.v1.GetStackRequest
-	25, // 58: warren.v1.StackService.ListStackDeploys:input_type -> warren.v1.ListStackDeploysRequest
-	27, // 59: warren.v1.StackService.WatchStack:input_type -> warren.v1.WatchStackRequest
-	14, // 60: warren.v1.StackService.DeployStack:output_type -> warren.v1.DeployStackResponse
-	16, // 61: warren.v1.StackService.UploadStackValue:output_type -> warren.v1.UploadStackValueResponse
-	18, // 62: warren.v1.StackService.RollBackStack:output_type -> warren.v1.RollBackStackResponse
-	20, // 63: warren.v1.StackService.DeleteStack:output_type -> warren.v1.DeleteStackResponse
-	22, // 64: warren.v1.StackService.ListStacks:output_type -> warren.v1.ListStacksResponse
-	24, // 65: warren.v1.StackService.GetStack:output_type -> warren.v1.GetStackResponse
-	26, // 66: warren.v1.StackService.ListStackDeploys:output_type -> warren.v1.ListStackDeploysResponse
-	28, // 67: warren.v1.StackService.WatchStack:output_type -> warren.v1.WatchStackResponse
-	60, // [60:68] is the sub-list for method output_type
-	52, // [52:60] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	35, // 2: warren.v1.Stack.copy:type_name -> warren.v1.StackCopy
+	4,  // 3: warren.v1.StackRestore.targets:type_name -> warren.v1.RestoreTarget
+	36, // 4: warren.v1.RestoreTarget.data:type_name -> warren.v1.NodeData
+	34, // 5: warren.v1.StackDeploy.meta:type_name -> warren.v1.Meta
+	8,  // 6: warren.v1.StackDeploy.spec:type_name -> warren.v1.StackSpec
+	29, // 7: warren.v1.StackDeploy.pending:type_name -> warren.v1.StackDeploy.PendingEntry
+	7,  // 8: warren.v1.StackDeploy.failures:type_name -> warren.v1.DeployFailure
+	7,  // 9: warren.v1.StackDeploy.earlier_failures:type_name -> warren.v1.DeployFailure
+	30, // 10: warren.v1.StackDeploy.changes:type_name -> warren.v1.StackDeploy.ChangesEntry
+	6,  // 11: warren.v1.StackDeploy.automatic_updates:type_name -> warren.v1.AutomaticUpdate
+	37, // 12: warren.v1.AutomaticUpdate.change:type_name -> warren.v1.ServiceChange
+	38, // 13: warren.v1.DeployFailure.at:type_name -> google.protobuf.Timestamp
+	39, // 14: warren.v1.StackSpec.services:type_name -> warren.v1.ServiceSpec
+	40, // 15: warren.v1.StackSpec.networks:type_name -> warren.v1.NetworkSpec
+	41, // 16: warren.v1.StackSpec.volumes:type_name -> warren.v1.VolumeSpec
+	9,  // 17: warren.v1.StackSpec.secrets:type_name -> warren.v1.StackSecret
+	42, // 18: warren.v1.StackSpec.schedules:type_name -> warren.v1.ScheduleSpec
+	31, // 19: warren.v1.StackSpec.replicas_in_files:type_name -> warren.v1.StackSpec.ReplicasInFilesEntry
+	43, // 20: warren.v1.StackSpec.folders:type_name -> warren.v1.FolderSource
+	44, // 21: warren.v1.StackSecret.spec:type_name -> warren.v1.SecretSpec
+	2,  // 22: warren.v1.StackEntry.stack:type_name -> warren.v1.Stack
+	45, // 23: warren.v1.StackEntry.services:type_name -> warren.v1.ServiceEntry
+	46, // 24: warren.v1.StackEntry.quota:type_name -> warren.v1.StackQuota
+	46, // 25: warren.v1.StackEntry.used:type_name -> warren.v1.StackQuota
+	47, // 26: warren.v1.StackEntry.condition:type_name -> warren.v1.Condition
+	38, // 27: warren.v1.StackEntry.last_backup_at:type_name -> google.protobuf.Timestamp
+	48, // 28: warren.v1.StackEntry.last_rehearsal:type_name -> warren.v1.ScheduleRun
+	0,  // 29: warren.v1.StackChange.kind:type_name -> warren.v1.StackObjectKind
+	1,  // 30: warren.v1.StackChange.action:type_name -> warren.v1.StackAction
+	39, // 31: warren.v1.StackChange.before:type_name -> warren.v1.ServiceSpec
+	39, // 32: warren.v1.StackChange.after:type_name -> warren.v1.ServiceSpec
+	8,  // 33: warren.v1.DeployStackRequest.spec:type_name -> warren.v1.StackSpec
+	13, // 34: warren.v1.DeployStackRequest.value_digests:type_name -> warren.v1.ValueDigest
+	32, // 35: warren.v1.DeployStackRequest.versions:type_name -> warren.v1.DeployStackRequest.VersionsEntry
+	49, // 36: warren.v1.DeployStackRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	50, // 37: warren.v1.DeployStackRequest.files:type_name -> warren.v1.FilesDigest
+	2,  // 38: warren.v1.DeployStackResponse.stack:type_name -> warren.v1.Stack
+	11, // 39: warren.v1.DeployStackResponse.changes:type_name -> warren.v1.StackChange
+	51, // 40: warren.v1.DeployStackResponse.folders:type_name -> warren.v1.FolderPlan
+	52, // 41: warren.v1.DeployStackResponse.files:type_name -> warren.v1.FilesPlan
+	53, // 42: warren.v1.UploadStackValueRequest.kind:type_name -> warren.v1.SecretKind
+	2,  // 43: warren.v1.RollBackStackResponse.stack:type_name -> warren.v1.Stack
+	11, // 44: warren.v1.RollBackStackResponse.changes:type_name -> warren.v1.StackChange
+	51, // 45: warren.v1.RollBackStackResponse.folders:type_name -> warren.v1.FolderPlan
+	2,  // 46: warren.v1.DeleteStackResponse.stack:type_name -> warren.v1.Stack
+	33, // 47: warren.v1.DeleteStackResponse.kept_folders:type_name -> warren.v1.DeleteStackResponse.KeptFoldersEntry
+	10, // 48: warren.v1.ListStacksResponse.stacks:type_name -> warren.v1.StackEntry
+	10, // 49: warren.v1.GetStackResponse.entry:type_name -> warren.v1.StackEntry
+	5,  // 50: warren.v1.GetStackResponse.deploy:type_name -> warren.v1.StackDeploy
+	5,  // 51: warren.v1.ListStackDeploysResponse.deploys:type_name -> warren.v1.StackDeploy
+	45, // 52: warren.v1.WatchStackResponse.services:type_name -> warren.v1.ServiceEntry
+	54, // 53: warren.v1.DeleteStackResponse.KeptFoldersEntry.value:type_name -> warren.v1.VolumeFolder
+	12, // 54: warren.v1.StackService.DeployStack:input_type -> warren.v1.DeployStackRequest
+	15, // 55: warren.v1.StackService.UploadStackValue:input_type -> warren.v1.UploadStackValueRequest
+	17, // 56: warren.v1.StackService.RollBackStack:input_type -> warren.v1.RollBackStackRequest
+	19, // 57: warren.v1.StackService.DeleteStack:input_type -> warren.v1.DeleteStackRequest
+	21, // 58: warren.v1.StackService.ListStacks:input_type -> warren.v1.ListStacksRequest
+	23, // 59: warren.v1.StackService.GetStack:input_type -> warren.v1.GetStackRequest
+	25, // 60: warren.v1.StackService.ListStackDeploys:input_type -> warren.v1.ListStackDeploysRequest
+	27, // 61: warren.v1.StackService.WatchStack:input_type -> warren.v1.WatchStackRequest
+	14, // 62: warren.v1.StackService.DeployStack:output_type -> warren.v1.DeployStackResponse
+	16, // 63: warren.v1.StackService.UploadStackValue:output_type -> warren.v1.UploadStackValueResponse
+	18, // 64: warren.v1.StackService.RollBackStack:output_type -> warren.v1.RollBackStackResponse
+	20, // 65: warren.v1.StackService.DeleteStack:output_type -> warren.v1.DeleteStackResponse
+	22, // 66: warren.v1.StackService.ListStacks:output_type -> warren.v1.ListStacksResponse
+	24, // 67: warren.v1.StackService.GetStack:output_type -> warren.v1.GetStackResponse
+	26, // 68: warren.v1.StackService.ListStackDeploys:output_type -> warren.v1.ListStackDeploysResponse
+	28, // 69: warren.v1.StackService.WatchStack:output_type -> warren.v1.WatchStackResponse
+	62, // [62:70] is the sub-list for method output_type
+	54, // [54:62] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_stack_proto_init() }
@@ -2472,6 +2506,7 @@ func file_warren_v1_stack_proto_init() {
 	file_warren_v1_change_proto_init()
 	file_warren_v1_cluster_proto_init()
 	file_warren_v1_condition_proto_init()
+	file_warren_v1_copy_proto_init()
 	file_warren_v1_files_proto_init()
 	file_warren_v1_folder_proto_init()
 	file_warren_v1_meta_proto_init()

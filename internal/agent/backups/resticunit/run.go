@@ -66,6 +66,9 @@ func (l *Link) run(ctx context.Context, fail context.CancelCauseFunc, job Job, o
 	binary, missing := restic.Path()
 	proxy, broken := l.proxy()
 	cache, err := l.runner.cache(job)
+	if job.Repository.GetTemporaryCache() {
+		defer os.RemoveAll(cache)
+	}
 	if err := cmp.Or(missing, broken, err, os.MkdirAll(l.runner.runDir, 0o700)); err != nil {
 		return err
 	}

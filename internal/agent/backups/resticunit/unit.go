@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cuemby/warren/internal/archives/restic"
+	"github.com/cuemby/warren/internal/id"
 )
 
 const (
@@ -50,7 +51,11 @@ func New(ctx context.Context, runDir, cacheDir string) *Runner {
 // cache returns a folder for restic's cache and temporary files. Each repository has its own, so that a
 // forged snapshot cannot damage another stack's cache. restic removes pruned files from it.
 func (r *Runner) cache(job Job) (string, error) {
-	sum := sha256.Sum256([]byte(job.Repository.GetName() + "/" + job.Repository.GetKeyId()))
+	key := job.Repository.GetName() + "/" + job.Repository.GetKeyId()
+	if job.Repository.GetTemporaryCache() {
+		key = id.New()
+	}
+	sum := sha256.Sum256([]byte(key))
 	dir := filepath.Join(r.cacheDir, hex.EncodeToString(sum[:12]))
 	defer r.removeOldCaches()
 	return dir, errors.Join(os.MkdirAll(dir, 0o700), os.Chtimes(dir, time.Time{}, time.Now()))

@@ -102,9 +102,12 @@ func (s *Server) Stage(ctx context.Context, p *warrenv1.StageRestorePurpose, str
 		t.OnlyIfEmpty, t.Unwritten = t.OnlyIfEmpty || p.GetOnlyIfEmpty(), p.GetUnwritten()
 		err := t.do(ctx, volumes.StagingBegin)
 		if err == nil && p.GetRepository() != nil {
-			err = t.download(ctx, link, p.GetRepository())
+			err = t.download(ctx, link, p)
 		} else if err == nil {
 			err = s.fill(ctx, t, p.GetFromVolumeId())
+		}
+		if err == nil {
+			err = cmp.Or(t.checkKeptFree(p), t.wrapFile(p.GetData().GetVolume().GetSpec().GetFolder()))
 		}
 		if err != nil {
 			return err
@@ -123,7 +126,8 @@ func (s *Server) Stage(ctx context.Context, p *warrenv1.StageRestorePurpose, str
 }
 
 // download checks the room while restic writes, because a snapshot does not say which files are sparse.
-func (t *target) download(ctx context.Context, link *resticunit.Link, from *warrenv1.RepositoryAccess) error {
+func (t *target) download(ctx context.Context, link *resticunit.Link, p *warrenv1.StageRestorePurpose) error {
+	from := p.GetRepository()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	disk, remedy := t.Files(), "free some space on the node"
@@ -136,7 +140,9 @@ func (t *target) download(ctx context.Context, link *resticunit.Link, from *warr
 		// A node with SELinux refuses to remove the label of a file that comes from a node without it.
 		Args: []string{"restore", "--no-lock", "--sparse", "--exclude-xattr=security.selinux", "--target", resticunit.Data, "--", from.GetSnapshot()},
 		Progress: func(done, total int64) {
-			if archive.LacksRoom(disk, done) {
+			if err := t.checkKeptFree(p); err != nil {
+				cancel(err)
+			} else if archive.LacksRoom(disk, done) {
 				cancel(full)
 			}
 			_ = link.Report(&warrenv1.BackupReport{DoneBytes: done, TotalBytes: total}) // Run notices the end of the stream

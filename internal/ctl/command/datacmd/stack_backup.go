@@ -39,6 +39,7 @@ Examples:
 // StackBackupSave is the command `stack backup STACK`.
 type StackBackupSave struct {
 	scheduleSettings
+	rehearsalSettings
 	Name   string `complete:"schedule" help:"Name of the schedule, to have several (default: stack-backup-STACK)." placeholder:"NAME"`
 	DryRun bool   `aliases:"plan" help:"Change nothing. Show how each volume would be saved."`
 	Quiet  bool   `short:"q" help:"Show no plan and no progress."`
@@ -52,12 +53,23 @@ func (StackBackupSave) Help() string { return StackBackup{}.Help() }
 // Run runs the command.
 func (c *StackBackupSave) Run(ctx context.Context, s *command.Session) error {
 	// The plain command does not touch schedules and secrets, so that the stack's operator can run it.
-	if c.scheduleSettings != (scheduleSettings{}) {
-		if err := c.storeSettings(ctx, s); err != nil {
-			return err
+	rehearses := c.rehearsalSettings != (rehearsalSettings{})
+	onlyRehearses := rehearses && c.scheduleSettings == scheduleSettings{Timezone: c.Timezone}
+	store := func() error {
+		if onlyRehearses || c.scheduleSettings == (scheduleSettings{}) {
+			return nil
 		}
+		return c.storeSettings(ctx, s)
+	}
+	var err error
+	if rehearses {
+		err = c.storeRehearsals(ctx, s, store)
+	} else {
+		err = store()
 	}
 	switch {
+	case err != nil, onlyRehearses && !c.DryRun:
+		return err
 	case c.DryRun:
 		defer s.Err.Printf("Nothing has changed.")
 		return c.showPlan(ctx, s)
@@ -140,10 +152,11 @@ func (c *StackBackupLs) Run(ctx context.Context, s *command.Session) error {
 	ctx, cancel := context.WithTimeout(ctx, targetTimeout)
 	defer cancel()
 	var warnings []string
+	var rehearsal string
 	all, err := rpc.All(ctx, s.Backups.ListStackBackups, func(page string) *warrenv1.ListStackBackupsRequest {
 		return &warrenv1.ListStackBackupsRequest{Stack: c.Stack, From: from, PageToken: page}
 	}, func(res *warrenv1.ListStackBackupsResponse) []*warrenv1.StackBackup {
-		warnings = append(warnings, res.GetWarnings()...)
+		warnings, rehearsal = append(warnings, res.GetWarnings()...), res.GetRehearsal()
 		return res.GetBackups()
 	})
 	if err != nil {
@@ -151,6 +164,9 @@ func (c *StackBackupLs) Run(ctx context.Context, s *command.Session) error {
 	}
 	slices.Sort(warnings)
 	defer s.Warn(slices.Compact(warnings)...)
+	if rehearsal != "" {
+		defer s.Err.Printf("Rehearsals: %s.", output.OneLine(rehearsal))
+	}
 	return c.List(s.Out, view.StackBackups(all, s.Now()))
 }
 

@@ -41,7 +41,11 @@ func (c *ScheduleRun) Run(ctx context.Context, s *command.Session) error {
 	}
 	isJob := res.GetSchedule().GetSpec().GetJob() != nil
 	if !isJob && !c.Wait {
-		s.Err.Printf("The backup has started. `warrenctl schedule history %s` shows its result.", c.Schedule)
+		what := "backup"
+		if res.GetSchedule().GetSpec().GetRehearsal() != nil {
+			what = "rehearsal"
+		}
+		s.Err.Printf("The %s has started. `warrenctl schedule history %s` shows its result.", what, c.Schedule)
 		return nil
 	}
 	warned := ""

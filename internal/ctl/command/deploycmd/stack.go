@@ -38,6 +38,7 @@ type Stack struct {
 	Rollback StackRollback       `cmd:"" aliases:"undo" help:"Return a stack to an earlier deploy."`
 	Backup   datacmd.StackBackup `cmd:"" aliases:"backups" help:"Back up a stack with its data, now or on a schedule."`
 	Restore  StackRestore        `cmd:"" help:"Return a stack with its data to a backup."`
+	Copy     StackCopy           `cmd:"" aliases:"clone,cp" help:"Run an isolated copy of a stack with its data."`
 	Quota    StackQuota          `cmd:"" aliases:"quotas" help:"Set or list quotas: limits for a stack's CPUs, memory and tasks."`
 	Rm       StackRm             `cmd:"" aliases:"remove,delete,down" help:"Remove stacks."`
 }

@@ -104,6 +104,7 @@ func (c *StackDeploy) Run(ctx context.Context, s *command.Session) error {
 		return located(stack, err)
 	}
 	s.Warn(res.GetWarnings()...)
+	datacmd.ShowIsolation(s.Err, res)
 	noteFiles(s, res.GetFiles(), c.DryRun)
 	warnOfLeftFiles(s, stack, res.GetFolders())
 	if stack.WantsIPv6 {

@@ -43,15 +43,13 @@ func (c *StackRestore) Run(ctx context.Context, s *command.Session) error {
 	if err != nil || result == nil || c.Detach {
 		return err
 	}
-	if err = c.await(ctx, s, result.GetDeploy()); err != nil && !errors.Is(err, failure.ErrInterrupted) {
-		return errors.Join(err, fmt.Errorf("stack %s is restored, but does not work yet: see `warrenctl why stack %[1]s`", c.Stack))
-	}
-	return err
+	return awaitRestored(ctx, s, c.LookOn, c.Stack, "restored", result.GetDeploy())
 }
 
-// await waits for all services of the stack, because the restore has also stopped the unchanged ones.
-func (c *StackRestore) await(ctx context.Context, s *command.Session, deploy *warrenv1.DeployStackResponse) error {
-	stack, err := getStack(ctx, s, c.Stack)
+// awaitRestored waits for all services of a stack, because a restore also stops the unchanged ones. `done`
+// is the word for what has happened to the stack.
+func awaitRestored(ctx context.Context, s *command.Session, on command.LookOn, name, done string, deploy *warrenv1.DeployStackResponse) error {
+	stack, err := getStack(ctx, s, name)
 	if err != nil {
 		return err
 	}
@@ -64,8 +62,12 @@ func (c *StackRestore) await(ctx context.Context, s *command.Session, deploy *wa
 			targets = append(targets, command.TargetOf(e.GetService()))
 		}
 	}
-	return progress.FollowStack(ctx, s.Client, c.Streams(s), progress.Stack{
-		Name: c.Stack, Services: targets,
-		Continues: fmt.Sprintf("Stopped watching; %s is restored, and starts. See `warrenctl stack services %[1]s`.", c.Stack),
-	}, c.Limits(s))
+	err = progress.FollowStack(ctx, s.Client, on.Streams(s), progress.Stack{
+		Name: name, Services: targets,
+		Continues: fmt.Sprintf("Stopped watching; %s is %s, and starts. See `warrenctl stack services %[1]s`.", name, done),
+	}, on.Limits(s))
+	if err != nil && !errors.Is(err, failure.ErrInterrupted) {
+		return errors.Join(err, fmt.Errorf("stack %s is %s, but does not work yet: see `warrenctl why stack %[1]s`", name, done))
+	}
+	return err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"path"
+	"strconv"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -15,6 +16,7 @@ import (
 // backupKeys maps the keys about backups below x-warren of a service to the fields of ServiceBackup.
 var backupKeys = map[string]string{
 	"backup-command": "command", "restore-command": "restore_command", "backup-volumes": "command_mounts",
+	"rehearsal-check": "rehearsal_check", "rehearsal-empty": "rehearsal_empty", "needs-outside": "needs_outside",
 }
 
 // backup converts the settings for backups of the service, of its mounts and of their volumes.
@@ -53,7 +55,23 @@ func (s *serviceConverter) backup() {
 			return
 		}
 	}
+	b.RehearsalCheck, b.RehearsalEmpty = s.backupSwitch("rehearsal-check"), s.backupSwitch("rehearsal-empty")
+	b.NeedsOutside = s.backupSwitch("needs-outside")
+	if b.GetRehearsalCheck() && s.spec.GetReplicated() != nil { // only a rehearsal starts its task
+		s.spec.GetReplicated().Replicas, s.stack.Spec.ReplicasInFiles[s.spec.GetName()] = 0, true
+		s.spec.Task.Restart = &warrenv1.RestartPolicy{Condition: warrenv1.RestartCondition_RESTART_CONDITION_NONE}
+	}
 	s.spec.Backup = orNil(b)
+}
+
+// backupSwitch returns the value of a key below x-warren that is true or false.
+func (s *serviceConverter) backupSwitch(key string) bool {
+	settings, _ := s.from.Extensions["x-warren"].(map[string]any)
+	on, err := strconv.ParseBool(fmt.Sprint(settings[key]))
+	if err != nil && settings[key] != nil {
+		s.wrong(s.at.near("x-warren", key), "x-warren.%s must be true or false", key)
+	}
+	return on
 }
 
 // sameSource reports whether two texts name the same volume or folder. The volume data is not ./data.

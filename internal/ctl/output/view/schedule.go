@@ -120,6 +120,8 @@ func starts(spec *warrenv1.ScheduleSpec) string {
 		return "backup of the cluster to " + spec.GetClusterBackup().GetTo()
 	case spec.GetStackBackup() != nil:
 		return "backup of stack " + spec.GetStackBackup().GetStack() + texts.WithPrefix(" to ", specs.BackupOf(spec).GetTo())
+	case spec.GetRehearsal() != nil:
+		return "rehearsal of stack " + spec.GetRehearsal().GetStack()
 	case spec.GetVolumeBackup() != nil:
 		return "backup of volume " + spec.GetVolumeBackup().GetVolume() + " to " + spec.GetVolumeBackup().GetBackup().GetTo()
 	}

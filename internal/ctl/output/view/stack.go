@@ -15,10 +15,12 @@ import (
 // Stacks returns the table of `stack ls`.
 func Stacks(entries []*warrenv1.StackEntry, now time.Time) *output.Table {
 	saved := slices.ContainsFunc(entries, func(e *warrenv1.StackEntry) bool { return e.GetLastBackupAt() != nil })
+	copies := slices.ContainsFunc(entries, func(e *warrenv1.StackEntry) bool { return e.GetStack().GetCopy() != nil })
 	t := &output.Table{Columns: []output.Column{
 		{Title: "NAME", Key: "Name"}, {Title: "SERVICES", Key: "Services"}, {Title: "CONVERGED", Key: "Converged"},
 		{Title: "DEPLOY", Key: "Deploy"}, {Title: "UPDATED", Key: "Updated"}, {Title: "CREATED", Key: "Created", Wide: true},
 		{Title: "LAST BACKUP", Key: "LastBackup", Wide: !saved},
+		{Title: "COPY OF", Key: "CopyOf", Wide: !copies}, {Title: "EXPIRES", Key: "Expires", Wide: !copies},
 	}}
 	for _, e := range entries {
 		s := e.GetStack()
@@ -27,13 +29,16 @@ func Stacks(entries []*warrenv1.StackEntry, now time.Time) *output.Table {
 			converged.Text += " (removing)"
 			converged.Colour = output.Faint
 		}
-		name := s.GetMeta().GetId()
+		name, expires := s.GetMeta().GetId(), ""
+		if at := s.GetCopy().GetExpiresAt(); at != nil {
+			expires = "in " + Lasting(max(0, at.AsTime().Sub(now)))
+		}
 		t.Rows = append(t.Rows, output.Row{
 			ID: name, Name: name, Object: e,
 			Cells: []output.Cell{
 				cell(name), number(e.GetServiceCount()), converged, number(s.GetDeploy()),
 				cell(Ago(s.GetMeta().GetUpdatedAt(), now)), cell(Ago(s.GetMeta().GetCreatedAt(), now)),
-				cell(Ago(e.GetLastBackupAt(), now)),
+				cell(Ago(e.GetLastBackupAt(), now)), cell(s.GetCopy().GetOriginal()), cell(expires),
 			},
 		})
 	}

@@ -63,6 +63,8 @@ func subjectOf(m proto.Message) subject {
 		s.path = m.GetPath()
 	case *warrenv1.CopyFromBackupRequest:
 		s.path = m.GetVolume() + ":" + m.GetPath()
+	case *warrenv1.CopyStackRequest:
+		s.path = m.GetCopy()
 	case *warrenv1.RestoreStackRequest:
 		s.path = m.GetVolume()
 	case *warrenv1.CopyToTaskRequest:

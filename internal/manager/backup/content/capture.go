@@ -31,13 +31,12 @@ type Saved struct {
 	Warnings []string
 }
 
-// Capture returns the content of the stack that a schedule backs up. It reads the services themselves,
+// Capture returns the content of a stack. The schedule may be nil. It reads the services themselves,
 // because the last deploy lacks those of other files, and all later changes. The function `open`
 // returns a version of a secret.
 func Capture(
-	s state.Snapshot, schedule *warrenv1.ScheduleSpec, open func(state.Snapshot, string, uint64) ([]byte, error),
+	s state.Snapshot, stack string, schedule *warrenv1.ScheduleSpec, open func(state.Snapshot, string, uint64) ([]byte, error),
 ) (*Saved, error) {
-	stack := schedule.GetStackBackup().GetStack()
 	c, saved := Of(s, stack), &Saved{}
 	c.Schedule = schedule
 	used := map[string][]uint64{}

@@ -17,7 +17,6 @@ import (
 	"github.com/cuemby/warren/internal/manager/loops/schedules"
 	"github.com/cuemby/warren/internal/manager/rules/stopping"
 	"github.com/cuemby/warren/internal/manager/state"
-	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -57,6 +56,8 @@ type Options struct {
 	Volume func(ctx context.Context, req *warrenv1.BackUpVolumeRequest, send func(*warrenv1.BackUpVolumeResponse) error) error
 	// The function Stack makes one attempt to back up the stack of a schedule.
 	Stack func(context.Context, *warrenv1.ScheduleSpec) (stacks.Result, error)
+	// Rehearse tests the newest backup of a stack. It returns the id of the backup, and a note.
+	Rehearse func(context.Context, *warrenv1.ScheduleSpec) (backup, note string, err error)
 	// Manager returns the id of this manager.
 	Manager func() string
 	Logger  *slog.Logger
@@ -126,7 +127,7 @@ func (w *Worker) Run(ctx context.Context) error {
 			delete(started, key)
 		}
 		for schedule := range s.Schedules() {
-			if specs.BackupOf(schedule.GetSpec()) == nil {
+			if schedule.GetSpec().GetJob() != nil {
 				continue
 			}
 			for _, run := range schedule.GetRuns() {
@@ -135,9 +136,12 @@ func (w *Worker) Run(ctx context.Context) error {
 					started[key] = stop
 					active.Go(func() {
 						defer stop()
-						if schedule.GetSpec().GetStackBackup() != nil {
+						switch {
+						case schedule.GetSpec().GetRehearsal() != nil:
+							w.rehearse(ctx, key, schedule)
+						case schedule.GetSpec().GetStackBackup() != nil:
 							w.backUpStack(ctx, key, schedule, run)
-						} else {
+						default:
 							w.carryOut(ctx, key, schedule, run)
 						}
 					})

@@ -56,10 +56,14 @@ type Backup struct {
 
 // Choose opens a backup. It interrupts the stack's prunes, and none starts until the backup is closed.
 // Its errors, and those of the backup, are refusals.
-func (s *Store) Choose(ctx context.Context, stack string, choice *warrenv1.BackupChoice) (_ *Backup, err error) {
+func (s *Store) Choose(ctx context.Context, stack string, choice *warrenv1.BackupChoice) (*Backup, error) {
+	return s.chooseIn(ctx, stack, choice, func(all *search) error { return all.run(ctx, choice.GetFrom()) })
+}
+
+func (s *Store) chooseIn(ctx context.Context, stack string, choice *warrenv1.BackupChoice, find func(*search) error) (_ *Backup, err error) {
 	b := &Backup{search: &search{store: s, stack: stack}}
 	if b.release, err = s.interruptPrunes(ctx, stack); err == nil {
-		err = b.search.run(ctx, choice.GetFrom())
+		err = find(b.search)
 	}
 	var chosen found
 	if err == nil {
@@ -74,6 +78,23 @@ func (s *Store) Choose(ctx context.Context, stack string, choice *warrenv1.Backu
 		To: b.source.To, S3: proto.CloneOf(b.source.S3), S3Credentials: b.source.Credentials, Passphrase: b.key.passphrase,
 	}
 	return b, nil
+}
+
+// Verify returns an error if a new cluster could not open the backup with the schedule's passphrase. This
+// cluster also knows earlier passphrases, and has the records in memory.
+func (b *Backup) Verify(ctx context.Context) error {
+	if b.key.passphrase != b.source.passphrases[0] {
+		return fmt.Errorf("the passphrase of schedule %s does not open its backups: give it the earlier one again", b.Record.GetSchedule())
+	}
+	name := b.Record.GetId() + suffix
+	file, err := b.tree.ReadFile(ctx, b.path(recordsDir, name), maxRecordBytes)
+	if err == nil {
+		_, err = b.decode(name, file)
+	}
+	if err != nil {
+		return fmt.Errorf("read the record of the backup: %w", err)
+	}
+	return nil
 }
 
 // Earlier yields the older backups of the stack, newest first.

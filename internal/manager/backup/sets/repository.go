@@ -95,7 +95,9 @@ func (s *set) access(ctx context.Context, name, snapshot string) (*warrenv1.Repo
 			s.key.users.Store(f.Name, user)
 		}
 		if user == nodeUser {
-			return &warrenv1.RepositoryAccess{Name: name, Password: s.key.derive(repositoriesDir, name), KeyId: f.Name, Snapshot: snapshot}, nil
+			return &warrenv1.RepositoryAccess{
+				Name: name, Password: s.key.derive(repositoriesDir, name), KeyId: f.Name, Snapshot: snapshot, TemporaryCache: s.source.temporary,
+			}, nil
 		}
 	}
 	return nil, s.lacks(name, "the key of the user "+nodeUser)

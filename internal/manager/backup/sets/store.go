@@ -44,6 +44,7 @@ type Store struct {
 	deriving                   sync.Mutex
 	creating, copying, pruning *semaphore.Weighted
 	background                 sync.WaitGroup
+	temporary                  sync.Map // sources by their *warrenv1.ScheduledBackup
 
 	mu         sync.Mutex
 	leadership context.Context // of Run; nil while it does not run
@@ -85,20 +86,24 @@ func (s *Store) Run(ctx context.Context) error {
 type source struct {
 	targets.Settings
 	passphrases []string // the current one first
+	temporary   bool
 }
 
 // resolve reads the secrets of a target. The values in `given`, which may be nil, take precedence.
 func (s *Store) resolve(to *warrenv1.ScheduledBackup, given *warrenv1.BackupSource) (source, error) {
+	if from, found := s.temporary.Load(to); found {
+		return from.(source), nil
+	}
 	now := s.o.Store.Snapshot()
 	credentials, err := s.values(now, given.GetS3Credentials(), to.GetS3().GetCredentialsSecret())
 	if err != nil {
 		return source{}, err
 	}
 	passphrases, err := s.values(now, given.GetPassphrase(), to.GetPassphraseSecret())
-	return source{targets.Settings{
+	return source{Settings: targets.Settings{
 		To: strings.TrimRight(to.GetTo(), "/"), S3: to.GetS3(), Credentials: credentials[0],
 		CAs: now.Cluster().GetSpec().GetTrustedCas(), Manager: now.Member(s.o.Manager()).GetHostname(),
-	}, passphrases}, err
+	}, passphrases: passphrases}, err
 }
 
 // values returns the given value, or else all versions of a secret, newest first.

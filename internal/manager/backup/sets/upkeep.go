@@ -93,7 +93,7 @@ func (w *Writer) Close() {
 	// After a failed backup, the next one can use what was uploaded. But on a full disk, no backup
 	// succeeds before a prune.
 	due = due && w.committed != "" || w.full.Load()
-	if !due || u.writers+s.readers[stackOf(w.name)] > 0 || s.leadership == nil {
+	if !due || u.writers+s.readers[stackOf(w.name)] > 0 || s.leadership == nil || w.source.temporary {
 		w.tree.Close()
 		return
 	}

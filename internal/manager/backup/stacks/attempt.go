@@ -177,7 +177,7 @@ func (a *attempt) hasAllData(s state.Snapshot) bool {
 
 // saveContent saves the deploy, the secrets and the sent files that the stack has in the state s.
 func (a *attempt) saveContent(ctx context.Context, w *sets.Writer, s state.Snapshot, b *warrenv1.StackBackup) error {
-	saved, err := content.Capture(s, a.schedule, a.Secret)
+	saved, err := content.Capture(s, a.stack, a.schedule, a.Secret)
 	if err != nil {
 		return err
 	}
@@ -200,6 +200,9 @@ func (a *attempt) saveContent(ctx context.Context, w *sets.Writer, s state.Snaps
 // keepCopies returns how long the nodes keep their local copies: until the stack's schedules have missed
 // two runs, and a day more. For rare backups, the copies would only waste room.
 func keepCopies(s state.Snapshot, stack string, now time.Time) (keep time.Duration) {
+	if len(stackdata.Schedules(s, stack)) == 0 {
+		return 0 // the backup is only for a copy of the stack
+	}
 	for _, schedule := range stackdata.Schedules(s, stack) {
 		due, err := cron.Parse(schedule.GetSpec().GetCron(), schedule.GetSpec().GetTimezone())
 		if err == nil && !schedule.GetSpec().GetPaused() {

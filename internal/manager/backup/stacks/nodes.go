@@ -136,7 +136,7 @@ func (n *node) takeResults() (warnings []string, err error) {
 			return nil, n.failure(fmt.Errorf("its agent has reported the method %v for %s", method, p))
 		}
 		p.Method, p.Snapshot, p.Unwritten = method, result.GetSnapshot(), result.GetUnwritten()
-		p.SizeBytes, p.AddedBytes = result.GetSizeBytes(), result.GetAddedBytes()
+		p.SizeBytes, p.AddedBytes, p.File = result.GetSizeBytes(), result.GetAddedBytes(), result.GetFile()
 		p.NeededBytes, p.FreeBytes = result.GetNeededBytes(), result.GetFreeBytes()
 		if text := texts.Shorten(texts.Clean(result.GetWarning(), false), maxWarning); text != "" {
 			warnings = append(warnings, fmt.Sprintf("%s on node %s: %s", p, p.GetNode(), text))

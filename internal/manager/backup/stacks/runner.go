@@ -116,11 +116,20 @@ func (r *Runner) Reserve(ctx context.Context, stack string) (release func(), err
 // BackUp makes one attempt to back up the stack of a schedule. Its error is stopping.ErrBusy while another
 // command works on the data.
 func (r *Runner) BackUp(ctx context.Context, schedule *warrenv1.ScheduleSpec) (Result, error) {
+	report := func(p *warrenv1.BackupProgress) { r.update(schedule, func(s *Status) { s.Progress = p }) }
+	defer report(nil)
+	result, err := r.BackUpFor(ctx, schedule, report)
+	if err == nil {
+		r.update(schedule, func(s *Status) { s.Last = result.Backup })
+	}
+	return result, err
+}
+
+// BackUpFor is like BackUp, for a backup that is no run of the schedule.
+func (r *Runner) BackUpFor(ctx context.Context, schedule *warrenv1.ScheduleSpec, report func(*warrenv1.BackupProgress)) (Result, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stack := schedule.GetStackBackup().GetStack()
-	report := func(p *warrenv1.BackupProgress) { r.update(schedule, func(s *Status) { s.Progress = p }) }
-	defer report(nil)
 	t := r.withTurn(stack, func(*turn) {})
 	if len(t.lock) > 0 {
 		report(&warrenv1.BackupProgress{Activity: "waiting for another backup or a restore of the stack"})
@@ -139,9 +148,6 @@ func (r *Runner) BackUp(ctx context.Context, schedule *warrenv1.ScheduleSpec) (R
 	a.parts, a.warnings = stackdata.Of(r.o.Store.Snapshot(), stack)
 	a.parts = slices.DeleteFunc(a.parts, isSkipped)
 	err := a.run(ctx)
-	if err == nil {
-		r.update(schedule, func(s *Status) { s.Last = a.result.Backup })
-	}
 	return a.result, err
 }
 

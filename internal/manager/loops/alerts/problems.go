@@ -13,6 +13,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/netconfig"
 	"github.com/cuemby/warren/internal/manager/rules/progress"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackcopy"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/reason"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -162,6 +163,9 @@ func (f *findings) service(service *warrenv1.Service) {
 	if slot.IsTemporary(f.Snapshot, service) {
 		return // the restore reports its failure
 	}
+	if stackcopy.Contains(f.Snapshot, service.GetSpec()) {
+		return
+	}
 	spec, name := service.GetSpec(), service.GetSpec().GetName()
 	f.describe(warrenv1.EventObject_EVENT_OBJECT_SERVICE, service.GetMeta().GetId(), name, spec.GetAlerts())
 	f.routes(service)
@@ -277,8 +281,11 @@ func (f *findings) node(node *warrenv1.Node) {
 func (f *findings) schedule(schedule *warrenv1.Schedule) {
 	name := schedule.GetSpec().GetName()
 	f.describe(warrenv1.EventObject_EVENT_OBJECT_SCHEDULE, schedule.GetMeta().GetId(), name, schedule.GetSpec().GetJob().GetAlerts())
-	if c := f.FailedRun(schedule); c != nil {
+	if c := f.FailedRun(schedule); c != nil && !stackcopy.Contains(f.Snapshot, schedule.GetSpec()) {
 		p := f.add("failed", "schedule %s has failed%s", name, because(c.GetMessage()))
+		if stack := schedule.GetSpec().GetRehearsal().GetStack(); stack != "" { // in full, because its logs are gone
+			p.Problem = "stack " + stack + ": " + oneLine(c.GetMessage())
+		}
 		p.State, p.Remedy = condition.Failed, c.GetRemedy()
 		for _, run := range schedule.GetRuns() {
 			switch run.GetState() {

@@ -291,13 +291,14 @@ func needsSecret(task *warrenv1.TaskSpec, id string) bool {
 	})
 }
 
-// volumes deletes the volumes of a removed stack with their data, except those that stand for
-// folders. It returns the number of volumes that are still in use by services outside the stack, or
+// volumes deletes the volumes of a removed stack with their data. Those that stand for folders stay,
+// unless the stack is a copy.
+// It returns the number of volumes that are still in use by services outside the stack, or
 // by a command such as a backup.
 func (c *cleanup) volumes() (left int) {
 	for v := range c.Volumes() {
 		name, held := v.GetSpec().GetName(), c.Mirror(v.GetMeta().GetId()).GetHold() != nil
-		if !c.owns(v.GetSpec()) || v.GetSpec().GetFolder() != nil || c.full() {
+		if !c.owns(v.GetSpec()) || v.GetSpec().GetFolder() != nil && c.stack.GetCopy() == nil || c.full() {
 			continue
 		}
 		copies := slices.Collect(c.VolumeCopies(v.GetMeta().GetId()))

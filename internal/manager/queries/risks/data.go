@@ -8,6 +8,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/dispatch/imagecopies"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackcopy"
 	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -59,7 +60,8 @@ func (c *check) isOnlyCopy(data *warrenv1.VolumeCopy) bool {
 func (c *check) volumeRisks(n *warrenv1.Node) (risks []*warrenv1.Risk) {
 	for data := range c.Snapshot.VolumeCopiesByNode(n.GetMeta().GetId()) {
 		spec := c.Snapshot.Volume(data.GetVolumeId()).GetSpec()
-		if !hasData(data) || !specs.IsLocalVolume(spec.GetOptions()) || spec.GetMirrored() || !c.isOnlyCopy(data) {
+		if !hasData(data) || !specs.IsLocalVolume(spec.GetOptions()) || spec.GetMirrored() || !c.isOnlyCopy(data) ||
+			stackcopy.Contains(c.Snapshot, spec) {
 			continue
 		}
 		r := &warrenv1.Risk{

@@ -11,6 +11,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/progress"
 	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
+	"github.com/cuemby/warren/internal/manager/rules/stackcopy"
 	"github.com/cuemby/warren/internal/manager/rules/together"
 	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -47,7 +48,8 @@ func (c *check) servicesDown() []string {
 	var names []string
 	for service := range c.Snapshot.Services() {
 		spec := service.GetSpec()
-		wanted := (specs.IsGlobal(spec) || specs.Replicas(spec) > 0) && !specs.IsJob(spec) && !service.GetRemoving()
+		wanted := (specs.IsGlobal(spec) || specs.Replicas(spec) > 0) && !specs.IsJob(spec) && !service.GetRemoving() &&
+			!stackcopy.Contains(c.Snapshot, spec)
 		if wanted && c.serving[service.GetMeta().GetId()] == 0 && !progress.RunsToEnd(c.Snapshot, service) {
 			names = append(names, spec.GetName())
 		}
@@ -90,7 +92,8 @@ func (c *check) lossesOn(n *warrenv1.Node) (losses []*loss) {
 	byService := map[string]*loss{}
 	for t := range c.Snapshot.TasksByNode(n.GetMeta().GetId()) {
 		service := c.Snapshot.Service(t.GetServiceId())
-		if !lifecycle.Wanted(t) || slot.Unassigned(t) || service == nil || service.GetRemoving() || specs.IsJob(service.GetSpec()) {
+		if !lifecycle.Wanted(t) || slot.Unassigned(t) || service == nil || service.GetRemoving() || specs.IsJob(service.GetSpec()) ||
+			stackcopy.Contains(c.Snapshot, service.GetSpec()) {
 			continue
 		}
 		l := byService[t.GetServiceId()]

@@ -2,13 +2,16 @@ package backupops
 
 import (
 	"context"
+	"time"
 
 	"github.com/cuemby/warren/internal/manager/backup/sets"
 	"github.com/cuemby/warren/internal/manager/backup/stacks"
 	"github.com/cuemby/warren/internal/manager/dispatch/relay"
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/requests/copyops"
 	"github.com/cuemby/warren/internal/manager/requests/restoreops"
 	"github.com/cuemby/warren/internal/manager/rules/admission"
+	"github.com/cuemby/warren/internal/manager/rules/condition"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -23,6 +26,7 @@ type Handler struct {
 	Sets      *sets.Store
 	Runner    *stacks.Runner
 	Restores  *restoreops.Handler
+	Copies    *copyops.Handler
 }
 
 // TestBackupTarget implements warrenv1connect.BackupServiceHandler.
@@ -42,6 +46,9 @@ func (h *Handler) ListStackBackups(ctx context.Context, req *warrenv1.ListStackB
 	page, err := h.Sets.List(ctx, req)
 	for i, b := range page.GetBackups() {
 		page.Backups[i] = forCaller(ctx, b)
+	}
+	if page != nil && req.GetFrom() == nil {
+		page.Rehearsal = condition.New(h.Store.Snapshot(), time.Now()).RehearsalAge(req.GetStack())
 	}
 	return page, err
 }

@@ -3,7 +3,6 @@ package backupops
 import (
 	"context"
 
-	"github.com/cuemby/warren/internal/manager/dispatch/relay"
 	"github.com/cuemby/warren/internal/manager/requests/restoreops"
 	"github.com/cuemby/warren/internal/manager/rules/admission"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -20,14 +19,18 @@ func (h *Handler) RestoreStack(ctx context.Context, req *warrenv1.RestoreStackRe
 		return err
 	}
 	defer b.Close()
-	return h.Restores.Restore(ctx, req, &restoreops.Backup{
-		Reader: b, Record: b.Record, Earlier: b.Earlier, Source: b.Source, Warnings: b.Warnings,
-		Serve: func(ctx context.Context, to *relay.Stream, repository *warrenv1.RepositoryAccess) restoreops.Reports {
-			return b.Serve(ctx, to, repository)
-		},
-	}, func(m *warrenv1.RestoreStackResponse) error {
+	return h.Restores.Restore(ctx, req, restoreops.Stored(b), func(m *warrenv1.RestoreStackResponse) error {
 		m = forCaller(ctx, m)
 		m.Backup = forCaller(ctx, m.GetBackup())
+		return stream.Send(m)
+	})
+}
+
+// CopyStack implements warrenv1connect.BackupServiceHandler.
+func (h *Handler) CopyStack(ctx context.Context, req *warrenv1.CopyStackRequest, stream warrenv1connect.BackupServiceCopyStackServerStream) error {
+	return h.Copies.Copy(ctx, req, func(m *warrenv1.CopyStackResponse) error {
+		m.Restore = forCaller(ctx, m.GetRestore())
+		m.Restore.Backup = forCaller(ctx, m.GetRestore().GetBackup())
 		return stream.Send(m)
 	})
 }

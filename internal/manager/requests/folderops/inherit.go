@@ -191,6 +191,12 @@ func Remove(s state.Snapshot, t *state.Transaction, stack string) {
 	if !s.Knows(&warrenv1.Folder{}) {
 		return
 	}
+	if s.Stack(stack).GetCopy() != nil { // it leaves nothing
+		for f := range s.Folders(stack) {
+			t.Delete(f)
+		}
+		return
+	}
 	recorded, found := map[string]bool{}, foundSources(s, stack)
 	for f := range s.Folders(stack) {
 		recorded[f.GetNodePath()], recorded[f.GetPath()] = true, true

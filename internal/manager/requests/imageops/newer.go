@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/cuemby/warren/internal/manager/requests"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/workers/newerimages"
 	"github.com/cuemby/warren/internal/trust/caller"
 	"github.com/cuemby/warren/internal/trust/pki"
@@ -26,7 +27,7 @@ func (h *Handler) ListNewerImages(ctx context.Context, req *warrenv1.ListNewerIm
 	}
 	for service := range s.ServicesFrom("") {
 		// Do not ask registries for services that the caller may not see.
-		if newerimages.Checked(service) && (!pki.IsStackUser(who.Role) || requests.InOneOf(service.GetSpec(), s.User(who.Name).GetStacks())) {
+		if newerimages.Checked(service) && (!pki.IsStackUser(who.Role) || requests.InOneOf(service.GetSpec(), scope.StacksOf(s, who.Name))) {
 			services = append(services, service)
 		}
 	}

@@ -57,7 +57,7 @@ func (h *Handler) ResolveImage(ctx context.Context, req *warrenv1.ResolveImageRe
 	user := requests.StackUserOf(s, who)
 	if pushed := s.PushedAs(req.GetImage()); pushed != nil && visible(ctx, s, pushed) && !strings.Contains(req.GetImage(), "@") {
 		// The request does not name a stack. It is known only if the user has just one.
-		if pushed.GetStack() != "" && (!pki.IsStackUser(who.Role) || len(user.Stacks()) > 1) {
+		if pushed.GetStack() != "" && (!pki.IsStackUser(who.Role) || len(s.User(who.Name).GetStacks()) > 1) {
 			return nil, refusal.NotFound("%s was pushed for stack %s: only its services use this image, without a digest", req.GetImage(), pushed.GetStack())
 		}
 		return resolvedToPushed(req.GetImage(), pushed), nil

@@ -112,7 +112,11 @@ func (r *restore) adaptVolumes(s state.Snapshot) {
 			r.checkMirror(s, &warrenv1.Volume{Spec: spec})
 		}
 		for _, user := range r.usersOf(name) {
-			r.warn("volume %s is not in the backup, and no node that is up has its data", name)
+			if r.copy == nil {
+				r.warn("volume %s is not in the backup, and no node that is up has its data", name)
+			} else if !r.copy.req.GetNoData() {
+				r.warn("volume %s begins empty, because backups do not contain it", name)
+			}
 			if saved := r.saved.GetRevisions()[user.GetName()]; saved != nil {
 				saved.Ended = false
 			}

@@ -27,13 +27,22 @@ func (r *restore) check(ctx context.Context) (*warrenv1.RestoreStackResponse, er
 	if err != nil {
 		return nil, err
 	}
-	c, err := content.Parse(text, r.stack)
+	origin := r.stack
+	if r.copy != nil {
+		origin = r.copy.GetOriginal()
+	}
+	c, err := content.Parse(text, origin)
 	if err = cmp.Or(err, content.Validate(r.backup.Record)); err != nil {
 		return nil, r.invalid(err.Error())
 	}
 	s := r.Write.Store.Snapshot()
 	if err := r.checkStack(s); err != nil {
 		return nil, err
+	}
+	if r.copy != nil {
+		if err := r.translate(ctx, s, c); err != nil {
+			return nil, err
+		}
 	}
 	present := specs.StackTemplates(content.Of(s, r.stack).GetSpec())
 	r.saved, r.programs = &stackops.Saved{StackContent: c, Stack: r.stack}, present
@@ -48,7 +57,7 @@ func (r *restore) check(ctx context.Context) (*warrenv1.RestoreStackResponse, er
 	if err := r.adapt(s); err != nil {
 		return nil, err
 	}
-	if err := r.rehearse(ctx); err != nil {
+	if err := r.tryWrites(ctx); err != nil {
 		return nil, err
 	}
 	first := &warrenv1.RestoreStackResponse{Backup: r.backup.Record, Deploy: r.result.GetDeploy()}
@@ -74,7 +83,14 @@ func (r *restore) invalid(why string) error {
 
 // checkStack returns an error if no restore of the stack can begin.
 func (r *restore) checkStack(s state.Snapshot) error {
+	if r.copy != nil {
+		if err := r.copy.CheckName(s, r.copy.req.GetReplace()); err != nil {
+			return err
+		}
+	}
 	switch stack := s.Stack(r.stack); {
+	case stack.GetCopy() != nil && r.copy == nil:
+		return refusal.NotPossible("stack %s is a copy: renew it with `warrenctl stack copy %s %[1]s --replace`", r.stack, stack.GetCopy().GetOriginal())
 	case stack.GetRemoving():
 		return refusal.NotPossible("stack %s is still being removed: restore it when `warrenctl stack ls` no longer shows it", r.stack)
 	case stack.GetRestore().GetProblem() == "":
@@ -85,8 +101,8 @@ func (r *restore) checkStack(s state.Snapshot) error {
 	return nil
 }
 
-// rehearse makes the writes of all steps on a copy of the state.
-func (r *restore) rehearse(ctx context.Context) error {
+// tryWrites makes the writes of all steps on a copy of the state.
+func (r *restore) tryWrites(ctx context.Context) error {
 	for part, targets := range r.parts() {
 		if part.GetMethod() != byCommand {
 			continue

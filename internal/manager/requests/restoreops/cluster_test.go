@@ -334,7 +334,7 @@ func (c *cluster) backUp() *backup {
 			t.Create(scheduleops.NewSchedule(s, schedule, "root"))
 		}
 	})
-	saved, err := content.Capture(c.Store.Snapshot(), schedule, c.Authority.OpenSecret)
+	saved, err := content.Capture(c.Store.Snapshot(), "shop", schedule, c.Authority.OpenSecret)
 	if err != nil {
 		c.T.Fatal(err)
 	}

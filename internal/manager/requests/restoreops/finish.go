@@ -149,7 +149,10 @@ func end(s state.Snapshot, t *state.Transaction, stack *warrenv1.Stack) {
 }
 
 // clearRestore also removes a stack that has existed only for the restore.
-func clearRestore(stack *warrenv1.Stack) { stack.Restore, stack.Removing = nil, stack.GetDeploy() == 0 }
+func clearRestore(stack *warrenv1.Stack) {
+	stack.Restore, stack.Removing = nil, stack.GetDeploy() == 0
+	stack.RemovingVolumes = stack.GetRemoving() && stack.GetCopy() != nil
+}
 
 // abandon undoes a restore, unless it is committed. The tasks then start again with their old data.
 func (f Finisher) abandon(ctx context.Context, name, restoreID string) error {

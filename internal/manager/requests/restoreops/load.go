@@ -74,13 +74,13 @@ func (r *restore) load(ctx context.Context, part *warrenv1.BackupPart, targets [
 	return r.removeLoaders(asManager(ctx), r.stack, name)
 }
 
-func (r *restore) startLoader(ctx context.Context, loader *stackops.Saved, rehearsal bool) error {
+func (r *restore) startLoader(ctx context.Context, loader *stackops.Saved, trial bool) error {
 	_, err := r.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
 		if s.Stack(r.stack).GetRestore().GetId() != r.id {
 			return errAbandoned
 		}
 		t.Check(s.Stack(r.stack))
-		_, err := r.deploy(ctx, s, t, loader, rehearsal)
+		_, err := r.deploy(ctx, s, t, loader, trial)
 		return err
 	})
 	return err

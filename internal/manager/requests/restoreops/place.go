@@ -188,6 +188,9 @@ func (r *restore) candidates(s state.Snapshot, group []*target, users []*warrenv
 		}
 	}
 	rank := func(n *warrenv1.Node) (rank int) {
+		if r.copy != nil {
+			return r.copy.rank(n)
+		}
 		for _, to := range group {
 			if spec := to.volume().GetSpec(); spec.GetMirrored() && mirroring.Fits(s, n, spec.GetSizeBytes()) != nil {
 				return 2

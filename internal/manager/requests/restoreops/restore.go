@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/cuemby/warren/internal/id"
+	"github.com/cuemby/warren/internal/manager/backup/sets"
 	"github.com/cuemby/warren/internal/manager/dispatch/relay"
 	"github.com/cuemby/warren/internal/manager/requests/imageops"
 	"github.com/cuemby/warren/internal/manager/requests/stackops"
@@ -48,6 +49,16 @@ type Backup struct {
 	Serve func(context.Context, *relay.Stream, *warrenv1.RepositoryAccess) Reports
 }
 
+// Stored returns the Backup for one in a target.
+func Stored(b *sets.Backup) *Backup {
+	return &Backup{
+		Reader: b, Record: b.Record, Earlier: b.Earlier, Source: b.Source, Warnings: b.Warnings,
+		Serve: func(ctx context.Context, to *relay.Stream, repository *warrenv1.RepositoryAccess) Reports {
+			return b.Serve(ctx, to, repository)
+		},
+	}
+}
+
 // Reader reads the files of a backup.
 type Reader interface {
 	Content(context.Context) ([]byte, error)
@@ -62,6 +73,7 @@ type restore struct {
 	backup    *Backup
 	id, stack string
 	saved     *stackops.Saved
+	copy      *copying // nil unless the stack is a copy
 	// programs are the services and scheduled jobs that the stack has after the restore.
 	programs []*warrenv1.ServiceSpec
 	targets  []*target
@@ -98,31 +110,41 @@ func (r *restore) report(p *warrenv1.BackupProgress) {
 
 // Restore answers a call of RestoreStack.
 func (h *Handler) Restore(ctx context.Context, req *warrenv1.RestoreStackRequest, b *Backup, send func(*warrenv1.RestoreStackResponse) error) error {
-	r := &restore{Handler: h, req: req, backup: b, id: id.New(), stack: req.GetStack(), send: send, warnings: slices.Clone(b.Warnings)}
+	return h.newRestore(req, b, send).all(ctx)
+}
+
+func (h *Handler) newRestore(req *warrenv1.RestoreStackRequest, b *Backup, send func(*warrenv1.RestoreStackResponse) error) *restore {
+	return &restore{Handler: h, req: req, backup: b, id: id.New(), stack: req.GetStack(), send: send, warnings: slices.Clone(b.Warnings)}
+}
+
+// all does all steps of the restore.
+func (r *restore) all(ctx context.Context) error {
 	first, err := r.check(ctx)
 	if err != nil {
 		return err
 	}
-	if err := send(first); err != nil || req.GetDryRun() {
+	if err := r.send(first); err != nil || r.req.GetDryRun() {
 		return err
 	}
-	release, err := h.Runner.Reserve(ctx, r.stack)
+	release, err := r.Runner.Reserve(ctx, r.stack)
 	if err != nil {
 		return err
 	}
 	defer release()
-	undo, err := r.run(ctx, first.GetReplaces() && !req.GetNoBackup())
+	undo, err := r.run(ctx, first.GetReplaces() && !r.req.GetNoBackup())
 	if err != nil {
 		// If this fails, the manager is no longer the leader, and the next one repeats it.
-		_ = h.abandon(context.WithoutCancel(ctx), r.stack, r.id)
+		_ = r.abandon(context.WithoutCancel(ctx), r.stack, r.id)
 		return err
 	}
-	r.report(&warrenv1.BackupProgress{Activity: "replacing the data"})
+	if first.GetReplaces() {
+		r.report(&warrenv1.BackupProgress{Activity: "replacing the data"})
+	}
 	if err := r.awaitEnd(ctx); err != nil {
 		return err
 	}
 	r.result.Done, r.result.UndoBackup, r.result.Warnings = true, undo, r.warnings[len(first.GetWarnings()):]
-	return send(r.result)
+	return r.send(r.result)
 }
 
 // run does all steps up to the commit. It returns the id of the backup with the replaced data.
@@ -138,7 +160,9 @@ func (r *restore) run(ctx context.Context, backUp bool) (undo string, err error)
 			return "", err
 		}
 	}
-	r.report(&warrenv1.BackupProgress{Activity: "stopping the tasks"})
+	if len(tasksOf(r.Write.Store.Snapshot(), r.stack)) > 0 {
+		r.report(&warrenv1.BackupProgress{Activity: "stopping the tasks"})
+	}
 	err = r.await(ctx, func(state.Snapshot) (bool, error) {
 		running, err := r.stop(ctx)
 		return running == 0, err

@@ -39,6 +39,7 @@ func (r *restore) stage(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
+			repository.TemporaryCache = r.copy != nil // a cache would hide damage, and outlive the copy
 			r.progress(part, 0)
 			if part.GetMethod() == byCommand {
 				return r.load(ctx, part, targets, repository)
@@ -60,6 +61,7 @@ func (r *restore) stageTarget(ctx context.Context, to *target, purpose *warrenv1
 	if err != nil {
 		return err
 	}
+	purpose.KeepFreeBytes = r.copy.keptFree()
 	// No backup would save the files in a folder that the stack does not use now.
 	purpose.RestoreId, purpose.Data, purpose.OnlyIfEmpty = r.id, to.GetData(), to.volume() == nil && !to.replaces
 	return r.transfer(ctx, to, &warrenv1.OpenStream{Purpose: &warrenv1.OpenStream_StageRestore{StageRestore: purpose}}, purpose.GetRepository())

@@ -29,6 +29,9 @@ var errAbandoned = refusal.Errorf(refusal.Changed, "the restore was abandoned, f
 // begin records the restore, so that the next leader can clean up. It creates the missing volumes and
 // copies, which no task can use yet.
 func (r *restore) begin(ctx context.Context) error {
+	if r.copy != nil {
+		ctx = asManager(ctx) // only this transaction gives the operators of the original their rights for the copy
+	}
 	_, err := r.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
 		if err := r.checkStack(s); err != nil {
 			return err
@@ -45,7 +48,7 @@ func (r *restore) begin(ctx context.Context) error {
 			}
 		}
 		if stack == nil {
-			t.Create(&warrenv1.Stack{Meta: &warrenv1.Meta{Id: r.stack}, Restore: record})
+			t.Create(&warrenv1.Stack{Meta: &warrenv1.Meta{Id: r.stack}, Restore: record, Copy: r.copy.settings(t.Now())})
 		} else {
 			state.Update(t, stack, func(after *warrenv1.Stack) { after.Restore = record })
 		}
@@ -144,19 +147,19 @@ func (r *restore) stop(ctx context.Context) (running int, err error) {
 	return running, err
 }
 
-// commit decides the restore. In a rehearsal, the tasks have not ended, and no value is uploaded.
-func (r *restore) commit(ctx context.Context, rehearsal bool) error {
+// commit decides the restore. In a trial, the tasks have not ended, and no value is uploaded.
+func (r *restore) commit(ctx context.Context, trial bool) error {
 	after, err := r.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
 		r.result = &warrenv1.RestoreStackResponse{}
 		tasks, err := r.hold(s, t)
 		if err != nil {
 			return err
 		}
-		if t.Len() > 0 || !rehearsal && slices.ContainsFunc(tasks, func(task *warrenv1.Task) bool { return mayRun(s, task) }) {
+		if t.Len() > 0 || !trial && slices.ContainsFunc(tasks, func(task *warrenv1.Task) bool { return mayRun(s, task) }) {
 			return refusal.Errorf(refusal.Changed, "nothing was restored, because a task has started, or its node has returned: try again")
 		}
 		if r.deploys() {
-			if r.result.Deploy, err = r.deploy(ctx, s, t, r.saved, rehearsal); err != nil {
+			if r.result.Deploy, err = r.deploy(ctx, s, t, r.saved, trial); err != nil {
 				return err
 			}
 			r.stopScheduledJobs(ctx, s, t)
@@ -172,21 +175,26 @@ func (r *restore) commit(ctx context.Context, rehearsal bool) error {
 				rules(task).Stop(t, task, stopping.Failure)
 			}
 		}
-		state.Amend(t, s.Stack(r.stack), func(after *warrenv1.Stack) { after.Restore.Committed, after.Restore.Problem = true, "" })
+		state.Amend(t, s.Stack(r.stack), func(after *warrenv1.Stack) {
+			after.Restore.Committed, after.Restore.Problem, after.Copy = true, "", r.copy.settings(t.Now())
+		})
 		return err
 	})
 	r.existed = after.Stack(r.stack).GetDeploy() != 0
 	if err == nil && r.deploys() {
 		r.result.Deploy.Stack = after.Stack(r.stack)
 	}
+	if err == nil && r.copy != nil {
+		r.result.Deploy.Isolation = r.copy.Notes()
+	}
 	return err
 }
 
 func (r *restore) deploy(
-	ctx context.Context, s state.Snapshot, t *state.Transaction, saved *stackops.Saved, rehearsal bool,
+	ctx context.Context, s state.Snapshot, t *state.Transaction, saved *stackops.Saved, trial bool,
 ) (*warrenv1.DeployStackResponse, error) {
 	res, unstored, err := r.Stacks.PlanSaved(ctx, s, t, saved)
-	if len(unstored) > 0 && !rehearsal {
+	if len(unstored) > 0 && !trial {
 		return nil, refusal.Errorf(refusal.Changed, "%s was changed during the restore: try again", unstored[0])
 	}
 	return res, err

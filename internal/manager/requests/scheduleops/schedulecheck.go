@@ -12,6 +12,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/scope"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/cron"
 	"github.com/cuemby/warren/internal/model/reason"
@@ -49,6 +50,8 @@ func CheckSchedule(ctx context.Context, s state.Snapshot, spec *warrenv1.Schedul
 		return checkScheduledBackup(s, spec.GetClusterBackup(), "spec.cluster_backup")
 	case spec.GetStackBackup() != nil:
 		return checkStackBackup(s, spec)
+	case spec.GetRehearsal() != nil:
+		return checkRehearsal(s, spec)
 	}
 	if name := spec.GetVolumeBackup().GetVolume(); s.VolumeByName(name) == nil {
 		return refusal.Invalid(reason.NewProblem("volume.missing", fmt.Sprintf("volume %s does not exist: `warrenctl volume ls` lists the volumes", name), "spec.volume_backup.volume"))
@@ -90,6 +93,8 @@ func scheduledAction(spec *warrenv1.ScheduleSpec) string {
 		return "backups of a volume"
 	case spec.GetStackBackup() != nil:
 		return "backups of stack " + spec.GetStackBackup().GetStack()
+	case spec.GetRehearsal() != nil:
+		return "rehearsals"
 	}
 	return "jobs"
 }
@@ -126,6 +131,20 @@ func checkScheduledJob(s state.Snapshot, spec *warrenv1.ScheduleSpec, read func(
 	}
 	_, err := serviceops.Admit(s, state.New(time.Now()), nil, job)
 	return refusal.In("spec.job", err)
+}
+
+// checkRehearsal checks the schedule that rehearses the backups of a stack. Its name is fixed, because a
+// stack has one rehearsal at a time.
+func checkRehearsal(s state.Snapshot, spec *warrenv1.ScheduleSpec) error {
+	switch stack := spec.GetRehearsal().GetStack(); {
+	case spec.GetName() != specs.RehearsalSchedule(stack) || scope.StackOf(spec) != "":
+		return refusal.InvalidField("spec.name", "must be "+specs.RehearsalSchedule(stack)+", and the schedule cannot belong to a stack")
+	case spec.GetOverlap() > warrenv1.OverlapPolicy_OVERLAP_POLICY_SKIP:
+		return refusal.InvalidField("spec.overlap", "must be skip, because a stack has one rehearsal at a time")
+	case len(stackdata.Schedules(s, stack)) == 0 && s.Schedule(spec.GetName()) == nil:
+		return refusal.NotPossible("stack %s has no backups to rehearse: add --schedule, --to and --passphrase-file", stack)
+	}
+	return nil
 }
 
 // checkStackBackup checks a schedule that backs up a stack. Neither the schedule nor its secrets may belong

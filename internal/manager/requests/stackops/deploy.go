@@ -126,6 +126,7 @@ func (h *Handler) DeployStack(ctx context.Context, req *warrenv1.DeployStackRequ
 	}
 	return &warrenv1.DeployStackResponse{
 		Stack: plan.stack, Changes: plan.changes, Warnings: plan.warnings, Files: plan.files, Folders: plan.folders,
+		Isolation: plan.copy.Notes(),
 	}, nil
 }
 
@@ -460,37 +461,18 @@ func (h *Handler) DeleteStack(ctx context.Context, req *warrenv1.DeleteStackRequ
 			return refusal.NotPossible("stack %s still has the %s", name, part)
 		}
 		for _, other := range removed {
-			if err := usedElsewhere(s, other, removed, req.GetVolumes()); err != nil {
+			if err := usedElsewhere(s, other, removed, req.GetVolumes() || s.Stack(other).GetCopy() != nil); err != nil {
 				return err
 			}
 		}
-		res.Stack, res.KeptVolumes, res.KeptFolders = stack, volumes, folderVolumes(s, name)
+		res.KeptVolumes, res.KeptFolders = volumes, folderVolumes(s, name)
 		if req.GetVolumes() || stack.GetRemovingVolumes() {
 			res.KeptVolumes = slices.Sorted(maps.Keys(res.GetKeptFolders()))
 		}
-		folderops.Remove(s, t, name)
-		for service := range stackServices(s, name) {
-			if !service.GetRemoving() {
-				state.Update(t, service, func(after *warrenv1.Service) { after.Removing = true })
-			}
+		if stack.GetCopy() != nil {
+			res.KeptVolumes, res.KeptFolders = nil, nil
 		}
-		for schedule := range stackSchedules(s, name) {
-			t.Delete(schedule)
-		}
-		switch all := req.GetVolumes(); {
-		case stack == nil:
-			// An earlier removal has kept the volumes. The stacks loop deletes the volumes of a
-			// stack only together with the stack.
-			res.Stack = &warrenv1.Stack{Meta: &warrenv1.Meta{Id: name}, Removing: true, RemovingVolumes: true}
-			t.Create(res.Stack)
-		case !stack.GetRemoving(), all && !stack.GetRemovingVolumes():
-			state.Update(t, stack, func(after *warrenv1.Stack) {
-				after.Removing, after.RemovingVolumes, after.Restore, res.Stack = true, all, nil, after
-			})
-		}
-		if restore := stack.GetRestore(); restore != nil {
-			volumeops.StackHold(restore.GetId()).Release(s, t)
-		}
+		res.Stack = Remove(s, t, name, req.GetVolumes())
 		return nil
 	})
 	if err != nil {
@@ -498,4 +480,34 @@ func (h *Handler) DeleteStack(ctx context.Context, req *warrenv1.DeleteStackRequ
 	}
 	res.Stack = cmp.Or(after.Stack(name), res.GetStack())
 	return res, nil
+}
+
+// Remove adds the start of a stack's removal to t, and returns the changed stack.
+func Remove(s state.Snapshot, t *state.Transaction, name string, volumes bool) *warrenv1.Stack {
+	stack := s.Stack(name)
+	result := stack
+	folderops.Remove(s, t, name)
+	for service := range stackServices(s, name) {
+		if !service.GetRemoving() {
+			state.Update(t, service, func(after *warrenv1.Service) { after.Removing = true })
+		}
+	}
+	for schedule := range stackSchedules(s, name) {
+		t.Delete(schedule)
+	}
+	switch all := volumes || stack.GetCopy() != nil; {
+	case stack == nil:
+		// An earlier removal has kept the volumes. The stacks loop deletes the volumes of a
+		// stack only together with the stack.
+		result = &warrenv1.Stack{Meta: &warrenv1.Meta{Id: name}, Removing: true, RemovingVolumes: true}
+		t.Create(result)
+	case !stack.GetRemoving(), all && !stack.GetRemovingVolumes():
+		state.Update(t, stack, func(after *warrenv1.Stack) {
+			after.Removing, after.RemovingVolumes, after.Restore, result = true, all, nil, after
+		})
+	}
+	if restore := stack.GetRestore(); restore != nil {
+		volumeops.StackHold(restore.GetId()).Release(s, t)
+	}
+	return result
 }

@@ -110,7 +110,7 @@ func (h *Handler) ListStacks(ctx context.Context, req *warrenv1.ListStacksReques
 		}
 		entry := cmp.Or(entries[name], &warrenv1.StackEntry{})
 		entry.Stack, entry.Condition = stack, judge.OfStack(stack)
-		entry.LastBackupAt = stackdata.LastBackup(s, name).GetAt()
+		entry.LastBackupAt, entry.LastRehearsal = stackdata.LastBackup(s, name).GetAt(), stackdata.LastRehearsal(s, name)
 		requests.AddQuota(ctx, s, entry)
 		res.Stacks = append(res.Stacks, entry)
 	}
@@ -126,7 +126,7 @@ func (h *Handler) GetStack(ctx context.Context, req *warrenv1.GetStackRequest) (
 	}
 	judge := condition.New(s, time.Now())
 	entry := &warrenv1.StackEntry{Stack: stack, Services: stackProgress(judge, req.GetName()), Condition: judge.OfStack(stack)}
-	entry.LastBackupAt = stackdata.LastBackup(s, req.GetName()).GetAt()
+	entry.LastBackupAt, entry.LastRehearsal = stackdata.LastBackup(s, req.GetName()).GetAt(), stackdata.LastRehearsal(s, req.GetName())
 	entry.ServiceCount = uint32(len(entry.GetServices()))
 	for _, e := range entry.GetServices() {
 		if !e.GetService().GetRemoving() && (e.GetProgress().GetConverged() || progress.Completed(s, e.GetService())) {

@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"maps"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/cuemby/warren/internal/manager/requests"
 	"github.com/cuemby/warren/internal/manager/requests/folderops"
 	"github.com/cuemby/warren/internal/manager/requests/secretops"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/stackcopy"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/reason"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -41,6 +44,8 @@ type stackPlan struct {
 	// choice is nil if the deploy has no folders to decide about.
 	choice  *folderops.Choice
 	folders []*warrenv1.FolderPlan
+	// copy is set if the plan must isolate the content, because the stack is a copy.
+	copy *stackcopy.Copy
 	// newVersions are the ids of the secrets and configs that get a new version.
 	newVersions []string
 	// changedVolumes are the names of the volumes whose options the deploy would change.
@@ -69,6 +74,12 @@ func (h *Handler) plan(ctx context.Context, s state.Snapshot, t *state.Transacti
 		ExternalVolumes: d.spec.GetExternalVolumes(), ReplicasInFiles: d.spec.GetReplicasInFiles(),
 	}}
 	p.touched = map[state.Key]bool{}
+	if c := stackcopy.Of(s, d.stack); c != nil && d.saved == nil { // saved content is isolated already
+		p.copy = c
+		p.continueWith(proto.CloneOf(d.spec))
+		c.Isolate(p.spec)
+		p.content.ExternalVolumes, p.content.ReplicasInFiles = nil, p.spec.GetReplicasInFiles()
+	}
 	if d.rollbackOf != 0 {
 		if err := p.restoreFolders(); err != nil {
 			return nil, err
@@ -81,6 +92,9 @@ func (h *Handler) plan(ctx context.Context, s state.Snapshot, t *state.Transacti
 	}
 	if err := p.planFolders(ctx); err != nil {
 		return nil, err
+	}
+	if p.copy != nil {
+		p.copy.IsolateFolders(p.spec)
 	}
 	p.inspectServices()
 	if err := p.predict(); err != nil {

@@ -32,7 +32,9 @@ func newChoice(ctx context.Context, s state.Snapshot, d *deployment) *folderops.
 	}
 	return folderops.New(s, folderops.Request{
 		Stack: d.stack, Spec: d.spec, Prune: d.prune, AllowWaiting: d.allowWaiting,
-		NoHostAccess: !requests.MayGiveHostAccess(ctx, s), StackUser: pki.IsStackUser(caller.From(ctx).Role),
+		NoHostAccess: !requests.MayGiveHostAccess(ctx, s),
+		// Like the user of a stack, a copy must neither find nor create paths on the nodes.
+		StackUser: pki.IsStackUser(caller.From(ctx).Role) || s.Stack(d.stack).GetCopy() != nil,
 	})
 }
 

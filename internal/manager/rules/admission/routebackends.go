@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -27,7 +28,7 @@ func resolveRoutes(s state.Snapshot, before, spec *warrenv1.ServiceSpec) (*warre
 	spec = proto.CloneOf(spec)
 	r := resolver{Snapshot: s, spec: spec, before: before, untrusted: map[string]bool{}}
 	for user := range s.Users() {
-		for _, stack := range user.GetStacks() {
+		for _, stack := range scope.StacksOf(s, user.GetMeta().GetId()) {
 			r.untrusted[stack] = true
 		}
 	}

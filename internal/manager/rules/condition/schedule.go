@@ -35,6 +35,8 @@ func (s Judge) wantedOfSchedule(schedule *warrenv1.Schedule) string {
 		action = "run " + texts.ShortDigests(spec.GetJob().GetTask().GetContainer().GetImage())
 	case spec.GetVolumeBackup() != nil:
 		action = "back up volume " + spec.GetVolumeBackup().GetVolume()
+	case spec.GetRehearsal() != nil:
+		action = "rehearse the backups of stack " + spec.GetRehearsal().GetStack()
 	case spec.GetStackBackup() != nil:
 		action = "back up stack " + spec.GetStackBackup().GetStack()
 	}
@@ -73,6 +75,9 @@ func (s Judge) scheduleCauses(schedule *warrenv1.Schedule) causes {
 	}
 	if schedule.GetSpec().GetStackBackup() != nil {
 		return append(all, s.stackBackupCauses(schedule)...)
+	}
+	if schedule.GetSpec().GetRehearsal() != nil {
+		return append(all, s.rehearsalCauses(schedule)...)
 	}
 	if lost := specs.LostCopy(schedule); lost != "" {
 		v := schedule.GetSpec().GetVolumeBackup()

@@ -80,6 +80,7 @@ func (s Judge) ExplainStack(stack *warrenv1.Stack) *warrenv1.ExplainResponse {
 		Object: warrenv1.EventObject_EVENT_OBJECT_STACK, Id: name, Name: name, Condition: s.OfStack(stack),
 		Wanted: fmt.Sprintf("%s, deploy %d", texts.Plural(len(services), "service"), stack.GetDeploy()),
 	}
+	res.Wanted += texts.WithPrefix(", as an isolated copy of ", stack.GetCopy().GetOriginal())
 	slices.SortFunc(services, func(a, b *warrenv1.Service) int {
 		return cmp.Or(s.compare(b, a), cmp.Compare(a.GetSpec().GetName(), b.GetSpec().GetName()))
 	})

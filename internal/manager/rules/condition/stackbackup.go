@@ -31,7 +31,7 @@ func (s Judge) BackupAge(stack string) string {
 	if !slices.ContainsFunc(schedules, func(schedule *warrenv1.Schedule) bool { return !schedule.GetSpec().GetPaused() }) {
 		text += "; its schedule is paused"
 	}
-	return text
+	return text + texts.WithPrefix("; ", s.RehearsalAge(stack))
 }
 
 // stackBackupCauses returns at most one cause: why a schedule does not back up its stack. The key is "failed"
@@ -99,5 +99,5 @@ func (s Judge) backupNotes(stack string) (notes causes) {
 			notes = append(notes, s.stackBackupCauses(schedule)...)
 		}
 	}
-	return notes
+	return append(notes, s.rehearsalCauses(stackdata.Rehearsals(s.Snapshot, stack))...)
 }

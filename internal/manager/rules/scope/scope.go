@@ -15,6 +15,7 @@ import (
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/trust/caller"
 	"github.com/cuemby/warren/internal/trust/pki"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // Spec is the spec of an object that can belong to a stack.
@@ -30,9 +31,30 @@ type Scope struct {
 // Of returns the scope of the caller in ctx.
 func Of(ctx context.Context, s state.Snapshot) Scope {
 	if who := caller.From(ctx); pki.IsStackUser(who.Role) {
-		return Scope{true, s.User(who.Name).GetStacks()}
+		return Scope{true, StacksOf(s, who.Name)}
 	}
 	return Scope{}
+}
+
+// StacksOf returns the stacks of a user. A copy has the data and secrets of its original, so it belongs to
+// the operators of the original. It belongs to the users of its own name only if it is shared.
+func StacksOf(s state.Snapshot, name string) (stacks []string) {
+	user := s.User(name)
+	for _, stack := range user.GetStacks() {
+		if c := s.Stack(stack).GetCopy(); c == nil || c.GetOpenings().GetShare() {
+			stacks = append(stacks, stack)
+		}
+	}
+	if user.GetRole() != warrenv1.Role_ROLE_STACK_OPERATOR {
+		return stacks
+	}
+	for stack := range s.Stacks() {
+		c, id := stack.GetCopy(), stack.GetMeta().GetId()
+		if c != nil && slices.Contains(user.GetStacks(), c.GetOriginal()) && !slices.Contains(stacks, id) {
+			stacks = append(stacks, id)
+		}
+	}
+	return stacks
 }
 
 // HasStack reports whether the caller sees the objects of a stack. The empty name stands for the

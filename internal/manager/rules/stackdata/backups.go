@@ -6,6 +6,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -94,4 +95,22 @@ func newest(all []Backup) Backup {
 		return Backup{}
 	}
 	return all[0]
+}
+
+// Rehearsals returns the schedule that rehearses the backups of a stack, or nil.
+func Rehearsals(s state.Snapshot, stack string) *warrenv1.Schedule {
+	if schedule := s.Schedule(specs.RehearsalSchedule(stack)); schedule.GetSpec().GetRehearsal() != nil {
+		return schedule
+	}
+	return nil
+}
+
+// LastRehearsal returns the newest rehearsal of a stack that has succeeded, or nil.
+func LastRehearsal(s state.Snapshot, stack string) *warrenv1.ScheduleRun {
+	for _, run := range slices.Backward(Rehearsals(s, stack).GetRuns()) {
+		if run.GetState() == warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_COMPLETE {
+			return run
+		}
+	}
+	return nil
 }

@@ -37,6 +37,8 @@ const (
 	BackupServiceListStackBackupsProcedure = "/warren.v1.BackupService/ListStackBackups"
 	// BackupServiceRestoreStackProcedure is the procedure name of the BackupService's RestoreStack RPC.
 	BackupServiceRestoreStackProcedure = "/warren.v1.BackupService/RestoreStack"
+	// BackupServiceCopyStackProcedure is the procedure name of the BackupService's CopyStack RPC.
+	BackupServiceCopyStackProcedure = "/warren.v1.BackupService/CopyStack"
 	// BackupServiceCopyFromBackupProcedure is the procedure name of the BackupService's CopyFromBackup
 	// RPC.
 	BackupServiceCopyFromBackupProcedure = "/warren.v1.BackupService/CopyFromBackup"
@@ -82,6 +84,13 @@ var (
 			Procedure:  BackupServiceRestoreStackProcedure,
 		}
 	})
+	backupServiceCopyStackSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeServer,
+			Schema:     v1.File_warren_v1_backup_proto.Services().ByName("BackupService").Methods().ByName("CopyStack"),
+			Procedure:  BackupServiceCopyStackProcedure,
+		}
+	})
 	backupServiceCopyFromBackupSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeServer,
@@ -111,6 +120,8 @@ type BackupServiceClient interface {
 	ListStackBackups(context.Context, *v1.ListStackBackupsRequest) (*v1.ListStackBackupsResponse, error)
 	// Returns a stack to a backup. Everything changes, or nothing.
 	RestoreStack(context.Context, *v1.RestoreStackRequest) (BackupServiceRestoreStackClientStream, error)
+	// Creates an isolated copy of a stack under another name, or renews such a copy.
+	CopyStack(context.Context, *v1.CopyStackRequest) (BackupServiceCopyStackClientStream, error)
 	// Sends a file or a folder of a volume from a backup of its stack.
 	CopyFromBackup(context.Context, *v1.CopyFromBackupRequest) (BackupServiceCopyFromBackupClientStream, error)
 	// Lets the leader read the backups of stacks on the disk of this manager.
@@ -162,6 +173,26 @@ func (s BackupServiceRestoreStackClientStream) Receive() (*v1.RestoreStackRespon
 // Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
 // stream abandoned before io.EOF.
 func (s BackupServiceRestoreStackClientStream) Close() error {
+	return s.stream.Close()
+}
+
+// BackupServiceCopyStackClientStream is the client stream for the BackupService's CopyStack RPC.
+type BackupServiceCopyStackClientStream struct {
+	stream connect.ClientStream
+}
+
+// Receive returns the next response message from the server.
+func (s BackupServiceCopyStackClientStream) Receive() (*v1.CopyStackResponse, error) {
+	var res v1.CopyStackResponse
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+// Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
+// stream abandoned before io.EOF.
+func (s BackupServiceCopyStackClientStream) Close() error {
 	return s.stream.Close()
 }
 
@@ -220,6 +251,8 @@ type BackupServiceHandler interface {
 	ListStackBackups(context.Context, *v1.ListStackBackupsRequest) (*v1.ListStackBackupsResponse, error)
 	// Returns a stack to a backup. Everything changes, or nothing.
 	RestoreStack(context.Context, *v1.RestoreStackRequest, BackupServiceRestoreStackServerStream) error
+	// Creates an isolated copy of a stack under another name, or renews such a copy.
+	CopyStack(context.Context, *v1.CopyStackRequest, BackupServiceCopyStackServerStream) error
 	// Sends a file or a folder of a volume from a backup of its stack.
 	CopyFromBackup(context.Context, *v1.CopyFromBackupRequest, BackupServiceCopyFromBackupServerStream) error
 	// Lets the leader read the backups of stacks on the disk of this manager.
@@ -236,6 +269,7 @@ func RegisterBackupServiceHandler(server *connect.Server, svc BackupServiceHandl
 		connect.Method{Spec: backupServiceBackUpStackSpec(), Handler: adapter.backUpStack},
 		connect.Method{Spec: backupServiceListStackBackupsSpec(), Handler: adapter.listStackBackups},
 		connect.Method{Spec: backupServiceRestoreStackSpec(), Handler: adapter.restoreStack},
+		connect.Method{Spec: backupServiceCopyStackSpec(), Handler: adapter.copyStack},
 		connect.Method{Spec: backupServiceCopyFromBackupSpec(), Handler: adapter.copyFromBackup},
 		connect.Method{Spec: backupServiceReadBackupFolderSpec(), Handler: adapter.readBackupFolder},
 	)
@@ -270,6 +304,21 @@ func (s BackupServiceRestoreStackServerStream) SendHeaders() error {
 
 // Send sends a response message to the client.
 func (s BackupServiceRestoreStackServerStream) Send(res *v1.RestoreStackResponse) error {
+	return s.stream.Send(res)
+}
+
+// BackupServiceCopyStackServerStream is the server stream for the BackupService's CopyStack RPC.
+type BackupServiceCopyStackServerStream struct {
+	stream connect.ServerStream
+}
+
+// SendHeaders flushes the response headers without a message. The first Send does this implicitly.
+func (s BackupServiceCopyStackServerStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a response message to the client.
+func (s BackupServiceCopyStackServerStream) Send(res *v1.CopyStackResponse) error {
 	return s.stream.Send(res)
 }
 
@@ -328,6 +377,10 @@ func (UnimplementedBackupServiceHandler) RestoreStack(context.Context, *v1.Resto
 	return connect.NewError(connect.CodeUnimplemented, "warren.v1.BackupService.RestoreStack is not implemented")
 }
 
+func (UnimplementedBackupServiceHandler) CopyStack(context.Context, *v1.CopyStackRequest, BackupServiceCopyStackServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "warren.v1.BackupService.CopyStack is not implemented")
+}
+
 func (UnimplementedBackupServiceHandler) CopyFromBackup(context.Context, *v1.CopyFromBackupRequest, BackupServiceCopyFromBackupServerStream) error {
 	return connect.NewError(connect.CodeUnimplemented, "warren.v1.BackupService.CopyFromBackup is not implemented")
 }
@@ -378,6 +431,14 @@ func (c *backupServiceClient) RestoreStack(ctx context.Context, req *v1.RestoreS
 		return BackupServiceRestoreStackClientStream{}, err
 	}
 	return BackupServiceRestoreStackClientStream{stream: stream}, nil
+}
+
+func (c *backupServiceClient) CopyStack(ctx context.Context, req *v1.CopyStackRequest) (BackupServiceCopyStackClientStream, error) {
+	stream, err := c.client.CallServerStream(ctx, backupServiceCopyStackSpec(), req)
+	if err != nil {
+		return BackupServiceCopyStackClientStream{}, err
+	}
+	return BackupServiceCopyStackClientStream{stream: stream}, nil
 }
 
 func (c *backupServiceClient) CopyFromBackup(ctx context.Context, req *v1.CopyFromBackupRequest) (BackupServiceCopyFromBackupClientStream, error) {
@@ -448,6 +509,14 @@ func (h backupServiceHandler) restoreStack(ctx context.Context, _ connect.Spec, 
 		return err
 	}
 	return h.svc.RestoreStack(ctx, &req, BackupServiceRestoreStackServerStream{stream: stream})
+}
+
+func (h backupServiceHandler) copyStack(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CopyStackRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	return h.svc.CopyStack(ctx, &req, BackupServiceCopyStackServerStream{stream: stream})
 }
 
 func (h backupServiceHandler) copyFromBackup(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {

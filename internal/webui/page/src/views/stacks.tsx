@@ -6,6 +6,7 @@ import { all, stacks } from "../api.ts";
 import { Changes } from "../compose.tsx";
 import { conditionColumn, isProblem, problemsFirst, Status, stateWord } from "../condition.tsx";
 import { Events, useChanges } from "../events.tsx";
+import type { StackCopy } from "../gen/warren/v1/copy_pb.ts";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { ServiceKind } from "../gen/warren/v1/overview_pb.ts";
 import { ServiceSpecSchema } from "../gen/warren/v1/service_pb.ts";
@@ -27,6 +28,24 @@ const LastBackup = ({ at }: { at: StackEntry["lastBackupAt"] }) =>
 	) : (
 		<span class="quiet">none</span>
 	);
+
+const CopyOf = ({ copy }: { copy: StackCopy | undefined }) =>
+	copy ? (
+		<span>
+			<Link href={`/stacks/${copy.original}`}>{copy.original}</Link>
+			{copy.expiresAt && `, until ${new Date(millis(copy.expiresAt)).toLocaleString()}`}
+		</span>
+	) : null;
+
+function LastRehearsal({ run }: { run: StackEntry["lastRehearsal"] }) {
+	const seconds = Math.round((millis(run?.endedAt) - millis(run?.startedAt)) / 1000);
+	return run ? (
+		<span>
+			; last restored <Age of={run.endedAt} /> ago, in{" "}
+			{seconds < 120 ? `${seconds} seconds` : `${Math.round(seconds / 60)} minutes`}
+		</span>
+	) : null;
+}
 
 export function Stacks() {
 	const load = () =>
@@ -58,6 +77,7 @@ export function Stacks() {
 								sort: (s) => millis(s.lastBackupAt),
 								number: true,
 							},
+							{ name: "Copy of", cell: (s) => <CopyOf copy={s.stack?.copy} /> },
 							{
 								name: "Changed",
 								cell: (s) => (
@@ -85,9 +105,16 @@ export function StackPage({ name }: { name: string }) {
 		<Page title={name} kind="Stack">
 			<Status of={condition && { ...condition, affected: [] }} />
 			<ServiceTable services={servicesOf(name)} empty={`The stack ${name} has no services.`} name="services" />
-			<p class="quiet">
-				Last good backup: <LastBackup at={stack?.lastBackupAt} />
-			</p>
+			{stack?.copy ? (
+				<p class="quiet">
+					Isolated copy of <CopyOf copy={stack.copy} />
+				</p>
+			) : (
+				<p class="quiet">
+					Last good backup: <LastBackup at={stack?.lastBackupAt} />
+					<LastRehearsal run={stack?.lastRehearsal} />
+				</p>
+			)}
 			<Panel title="Deploys">
 				<Loaded load={(signal) => stacks.listStackDeploys({ name }, { signal })} inputs={[name, changes]}>
 					{({ deploys }) => (

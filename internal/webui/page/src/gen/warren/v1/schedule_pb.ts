@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warren/v1/schedule.proto.
  */
 export const file_warren_v1_schedule: GenFile = /*@__PURE__*/
-  fileDesc("Chh3YXJyZW4vdjEvc2NoZWR1bGUucHJvdG8SCXdhcnJlbi52MSK9AgoIU2NoZWR1bGUSHQoEbWV0YRgBIAEoCzIPLndhcnJlbi52MS5NZXRhEiUKBHNwZWMYAiABKAsyFy53YXJyZW4udjEuU2NoZWR1bGVTcGVjEisKB25leHRfYXQYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiQKBHJ1bnMYBCADKAsyFi53YXJyZW4udjEuU2NoZWR1bGVSdW4SEAoIbGFzdF9ydW4YBSABKAQSEgoKd3JpdHRlbl9ieRgGIAEoCRIjCgZvcmRlcnMYByADKAsyEy53YXJyZW4udjEuUnVuT3JkZXISEgoKd3JpdHRlbl9hdBgIIAEoBBImCglsb3N0X2NvcHkYCSABKAsyEy53YXJyZW4udjEuTG9zdENvcHkSEQoJcmlnaHRzX29mGAogASgJImcKCExvc3RDb3B5EiYKAmF0GAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIMCgRub2RlGAIgASgJEhAKCG5ld19ub2RlGAMgASgJEhMKC25ld19kYXRhX2lkGAQgASgJIj4KCFJ1bk9yZGVyEiYKAmF0GAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIKCgJieRgCIAEoCSLiAwoMU2NoZWR1bGVTcGVjEgwKBG5hbWUYASABKAkSMwoGbGFiZWxzGAIgAygLMiMud2FycmVuLnYxLlNjaGVkdWxlU3BlYy5MYWJlbHNFbnRyeRIMCgRjcm9uGAMgASgJEhAKCHRpbWV6b25lGAQgASgJEikKB292ZXJsYXAYBSABKA4yGC53YXJyZW4udjEuT3ZlcmxhcFBvbGljeRIqCgZtaXNzZWQYBiABKA4yGi53YXJyZW4udjEuTWlzc2VkUnVuUG9saWN5Eg4KBnBhdXNlZBgHIAEoCBIlCgNqb2IYCCABKAsyFi53YXJyZW4udjEuU2VydmljZVNwZWNIABI0Cg5jbHVzdGVyX2JhY2t1cBgJIAEoCzIaLndhcnJlbi52MS5TY2hlZHVsZWRCYWNrdXBIABI5Cg12b2x1bWVfYmFja3VwGAogASgLMiAud2FycmVuLnYxLlNjaGVkdWxlZFZvbHVtZUJhY2t1cEgAEjcKDHN0YWNrX2JhY2t1cBgLIAEoCzIfLndhcnJlbi52MS5TY2hlZHVsZWRTdGFja0JhY2t1cEgAGi0KC0xhYmVsc0VudHJ5EgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoCToCOAFCCAoGYWN0aW9uImkKD1NjaGVkdWxlZEJhY2t1cBIKCgJ0bxgBIAEoCRIMCgRrZWVwGAIgASgNEhkKEXBhc3NwaHJhc2Vfc2VjcmV0GAMgASgJEiEKAnMzGAQgASgLMhUud2FycmVuLnYxLlMzU2V0dGluZ3MiSgoKUzNTZXR0aW5ncxIQCghlbmRwb2ludBgBIAEoCRIOCgZyZWdpb24YAiABKAkSGgoSY3JlZGVudGlhbHNfc2VjcmV0GAMgASgJIm8KFVNjaGVkdWxlZFZvbHVtZUJhY2t1cBIOCgZ2b2x1bWUYASABKAkSDAoEbm9kZRgCIAEoCRIMCgRzdG9wGAMgASgIEioKBmJhY2t1cBgEIAEoCzIaLndhcnJlbi52MS5TY2hlZHVsZWRCYWNrdXAigwIKFFNjaGVkdWxlZFN0YWNrQmFja3VwEg0KBXN0YWNrGAEgASgJEioKBmJhY2t1cBgCIAEoCzIaLndhcnJlbi52MS5TY2hlZHVsZWRCYWNrdXASLAoJbWF4X3BhdXNlGAMgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEi4KC2tlZXBfd2l0aGluGAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEhcKCmtlZXBfZGFpbHkYBSABKA1IAIgBARIZCgxrZWVwX21vbnRobHkYBiABKA1IAYgBAUINCgtfa2VlcF9kYWlseUIPCg1fa2VlcF9tb250aGx5IrEDCgtTY2hlZHVsZVJ1bhIOCgZudW1iZXIYASABKAQSKgoGZHVlX2F0GAIgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIuCgpzdGFydGVkX2F0GAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIsCghlbmRlZF9hdBgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASKgoFc3RhdGUYBSABKA4yGy53YXJyZW4udjEuU2NoZWR1bGVSdW5TdGF0ZRIPCgdtZXNzYWdlGAYgASgJEhIKCnNlcnZpY2VfaWQYByABKAkSFAoMc2VydmljZV9uYW1lGAggASgJEhEKCWV4aXRfY29kZRgJIAEoDRIKCgJieRgKIAEoCRIMCgRmaWxlGAsgASgJEhIKCnNpemVfYnl0ZXMYDCABKAMSDAoEbm9kZRgNIAEoCRIPCgdkYXRhX2lkGA4gASgJEg8KB21hbmFnZXIYDyABKAkSDgoGdm9sdW1lGBAgASgJEhEKCWJhY2t1cF9pZBgRIAEoCRINCgVzYXZlZBgSIAMoCSJmChVDcmVhdGVTY2hlZHVsZVJlcXVlc3QSJQoEc3BlYxgBIAEoCzIXLndhcnJlbi52MS5TY2hlZHVsZVNwZWMSDwoHZHJ5X3J1bhgCIAEoCBIVCg1jaG9zZW5faW1hZ2VzGAMgAygJIlEKFkNyZWF0ZVNjaGVkdWxlUmVzcG9uc2USJQoIc2NoZWR1bGUYASABKAsyEy53YXJyZW4udjEuU2NoZWR1bGUSEAoId2FybmluZ3MYAiADKAkiPQoUTGlzdFNjaGVkdWxlc1JlcXVlc3QSEQoJcGFnZV9zaXplGAEgASgNEhIKCnBhZ2VfdG9rZW4YAiABKAkiWAoVTGlzdFNjaGVkdWxlc1Jlc3BvbnNlEiYKCXNjaGVkdWxlcxgBIAMoCzITLndhcnJlbi52MS5TY2hlZHVsZRIXCg9uZXh0X3BhZ2VfdG9rZW4YAiABKAkiIgoSR2V0U2NoZWR1bGVSZXF1ZXN0EgwKBG5hbWUYASABKAkiPAoTR2V0U2NoZWR1bGVSZXNwb25zZRIlCghzY2hlZHVsZRgBIAEoCzITLndhcnJlbi52MS5TY2hlZHVsZSJmChVVcGRhdGVTY2hlZHVsZVJlcXVlc3QSJQoEc3BlYxgBIAEoCzIXLndhcnJlbi52MS5TY2hlZHVsZVNwZWMSDwoHdmVyc2lvbhgCIAEoBBIVCg1jaG9zZW5faW1hZ2VzGAMgAygJIlEKFlVwZGF0ZVNjaGVkdWxlUmVzcG9uc2USJQoIc2NoZWR1bGUYASABKAsyEy53YXJyZW4udjEuU2NoZWR1bGUSEAoId2FybmluZ3MYAiADKAkiIgoSUnVuU2NoZWR1bGVSZXF1ZXN0EgwKBG5hbWUYASABKAkiSQoTUnVuU2NoZWR1bGVSZXNwb25zZRIlCghzY2hlZHVsZRgBIAEoCzITLndhcnJlbi52MS5TY2hlZHVsZRILCgNydW4YAiABKAQiJQoVRGVsZXRlU2NoZWR1bGVSZXF1ZXN0EgwKBG5hbWUYASABKAkiPwoWRGVsZXRlU2NoZWR1bGVSZXNwb25zZRIlCghzY2hlZHVsZRgBIAEoCzITLndhcnJlbi52MS5TY2hlZHVsZSp+Cg1PdmVybGFwUG9saWN5Eh4KGk9WRVJMQVBfUE9MSUNZX1VOU1BFQ0lGSUVEEAASFwoTT1ZFUkxBUF9QT0xJQ1lfU0tJUBABEhgKFE9WRVJMQVBfUE9MSUNZX0FMTE9XEAISGgoWT1ZFUkxBUF9QT0xJQ1lfUkVQTEFDRRADKmwKD01pc3NlZFJ1blBvbGljeRIhCh1NSVNTRURfUlVOX1BPTElDWV9VTlNQRUNJRklFRBAAEhoKFk1JU1NFRF9SVU5fUE9MSUNZX09OQ0UQARIaChZNSVNTRURfUlVOX1BPTElDWV9TS0lQEAIq1gEKEFNjaGVkdWxlUnVuU3RhdGUSIgoeU0NIRURVTEVfUlVOX1NUQVRFX1VOU1BFQ0lGSUVEEAASHgoaU0NIRURVTEVfUlVOX1NUQVRFX1JVTk5JTkcQARIfChtTQ0hFRFVMRV9SVU5fU1RBVEVfQ09NUExFVEUQAhIdChlTQ0hFRFVMRV9SVU5fU1RBVEVfRkFJTEVEEAMSHgoaU0NIRURVTEVfUlVOX1NUQVRFX1NLSVBQRUQQBBIeChpTQ0hFRFVMRV9SVU5fU1RBVEVfU1RPUFBFRBAFMtYECg9TY2hlZHVsZVNlcnZpY2USYQoOQ3JlYXRlU2NoZWR1bGUSIC53YXJyZW4udjEuQ3JlYXRlU2NoZWR1bGVSZXF1ZXN0GiEud2FycmVuLnYxLkNyZWF0ZVNjaGVkdWxlUmVzcG9uc2UiCsqlGQYKAgIDGAESYQoNTGlzdFNjaGVkdWxlcxIfLndhcnJlbi52MS5MaXN0U2NoZWR1bGVzUmVxdWVzdBogLndhcnJlbi52MS5MaXN0U2NoZWR1bGVzUmVzcG9uc2UiDZACAcqlGQYKBAECAwcSWwoLR2V0U2NoZWR1bGUSHS53YXJyZW4udjEuR2V0U2NoZWR1bGVSZXF1ZXN0Gh4ud2FycmVuLnYxLkdldFNjaGVkdWxlUmVzcG9uc2UiDZACAcqlGQYKBAECAwcSYgoOVXBkYXRlU2NoZWR1bGUSIC53YXJyZW4udjEuVXBkYXRlU2NoZWR1bGVSZXF1ZXN0GiEud2FycmVuLnYxLlVwZGF0ZVNjaGVkdWxlUmVzcG9uc2UiC8qlGQcKAwIDBxgBElkKC1J1blNjaGVkdWxlEh0ud2FycmVuLnYxLlJ1blNjaGVkdWxlUmVxdWVzdBoeLndhcnJlbi52MS5SdW5TY2hlZHVsZVJlc3BvbnNlIgvKpRkHCgMCAwcYARJhCg5EZWxldGVTY2hlZHVsZRIgLndhcnJlbi52MS5EZWxldGVTY2hlZHVsZVJlcXVlc3QaIS53YXJyZW4udjEuRGVsZXRlU2NoZWR1bGVSZXNwb25zZSIKyqUZBgoCAgMYAUIzWjFnaXRodWIuY29tL2N1ZW1ieS93YXJyZW4vcHJvdG8vd2FycmVuL3YxO3dhcnJlbnYxYgZwcm90bzM", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_meta, file_warren_v1_service]);
+  fileDesc("Chh3YXJyZW4vdjEvc2NoZWR1bGUucHJvdG8SCXdhcnJlbi52MSK9AgoIU2NoZWR1bGUSHQoEbWV0YRgBIAEoCzIPLndhcnJlbi52MS5NZXRhEiUKBHNwZWMYAiABKAsyFy53YXJyZW4udjEuU2NoZWR1bGVTcGVjEisKB25leHRfYXQYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiQKBHJ1bnMYBCADKAsyFi53YXJyZW4udjEuU2NoZWR1bGVSdW4SEAoIbGFzdF9ydW4YBSABKAQSEgoKd3JpdHRlbl9ieRgGIAEoCRIjCgZvcmRlcnMYByADKAsyEy53YXJyZW4udjEuUnVuT3JkZXISEgoKd3JpdHRlbl9hdBgIIAEoBBImCglsb3N0X2NvcHkYCSABKAsyEy53YXJyZW4udjEuTG9zdENvcHkSEQoJcmlnaHRzX29mGAogASgJImcKCExvc3RDb3B5EiYKAmF0GAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIMCgRub2RlGAIgASgJEhAKCG5ld19ub2RlGAMgASgJEhMKC25ld19kYXRhX2lkGAQgASgJIj4KCFJ1bk9yZGVyEiYKAmF0GAEgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIKCgJieRgCIAEoCSKWBAoMU2NoZWR1bGVTcGVjEgwKBG5hbWUYASABKAkSMwoGbGFiZWxzGAIgAygLMiMud2FycmVuLnYxLlNjaGVkdWxlU3BlYy5MYWJlbHNFbnRyeRIMCgRjcm9uGAMgASgJEhAKCHRpbWV6b25lGAQgASgJEikKB292ZXJsYXAYBSABKA4yGC53YXJyZW4udjEuT3ZlcmxhcFBvbGljeRIqCgZtaXNzZWQYBiABKA4yGi53YXJyZW4udjEuTWlzc2VkUnVuUG9saWN5Eg4KBnBhdXNlZBgHIAEoCBIlCgNqb2IYCCABKAsyFi53YXJyZW4udjEuU2VydmljZVNwZWNIABI0Cg5jbHVzdGVyX2JhY2t1cBgJIAEoCzIaLndhcnJlbi52MS5TY2hlZHVsZWRCYWNrdXBIABI5Cg12b2x1bWVfYmFja3VwGAogASgLMiAud2FycmVuLnYxLlNjaGVkdWxlZFZvbHVtZUJhY2t1cEgAEjcKDHN0YWNrX2JhY2t1cBgLIAEoCzIfLndhcnJlbi52MS5TY2hlZHVsZWRTdGFja0JhY2t1cEgAEjIKCXJlaGVhcnNhbBgMIAEoCzIdLndhcnJlbi52MS5TY2hlZHVsZWRSZWhlYXJzYWxIABotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBQggKBmFjdGlvbiJPChJTY2hlZHVsZWRSZWhlYXJzYWwSDQoFc3RhY2sYASABKAkSKgoHdGltZW91dBgCIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbiJpCg9TY2hlZHVsZWRCYWNrdXASCgoCdG8YASABKAkSDAoEa2VlcBgCIAEoDRIZChFwYXNzcGhyYXNlX3NlY3JldBgDIAEoCRIhCgJzMxgEIAEoCzIVLndhcnJlbi52MS5TM1NldHRpbmdzIkoKClMzU2V0dGluZ3MSEAoIZW5kcG9pbnQYASABKAkSDgoGcmVnaW9uGAIgASgJEhoKEmNyZWRlbnRpYWxzX3NlY3JldBgDIAEoCSJvChVTY2hlZHVsZWRWb2x1bWVCYWNrdXASDgoGdm9sdW1lGAEgASgJEgwKBG5vZGUYAiABKAkSDAoEc3RvcBgDIAEoCBIqCgZiYWNrdXAYBCABKAsyGi53YXJyZW4udjEuU2NoZWR1bGVkQmFja3VwIoMCChRTY2hlZHVsZWRTdGFja0JhY2t1cBINCgVzdGFjaxgBIAEoCRIqCgZiYWNrdXAYAiABKAsyGi53YXJyZW4udjEuU2NoZWR1bGVkQmFja3VwEiwKCW1heF9wYXVzZRgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIuCgtrZWVwX3dpdGhpbhgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIXCgprZWVwX2RhaWx5GAUgASgNSACIAQESGQoMa2VlcF9tb250aGx5GAYgASgNSAGIAQFCDQoLX2tlZXBfZGFpbHlCDwoNX2tlZXBfbW9udGhseSKxAwoLU2NoZWR1bGVSdW4SDgoGbnVtYmVyGAEgASgEEioKBmR1ZV9hdBgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLgoKc3RhcnRlZF9hdBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLAoIZW5kZWRfYXQYBCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEioKBXN0YXRlGAUgASgOMhsud2FycmVuLnYxLlNjaGVkdWxlUnVuU3RhdGUSDwoHbWVzc2FnZRgGIAEoCRISCgpzZXJ2aWNlX2lkGAcgASgJEhQKDHNlcnZpY2VfbmFtZRgIIAEoCRIRCglleGl0X2NvZGUYCSABKA0SCgoCYnkYCiABKAkSDAoEZmlsZRgLIAEoCRISCgpzaXplX2J5dGVzGAwgASgDEgwKBG5vZGUYDSABKAkSDwoHZGF0YV9pZBgOIAEoCRIPCgdtYW5hZ2VyGA8gASgJEg4KBnZvbHVtZRgQIAEoCRIRCgliYWNrdXBfaWQYESABKAkSDQoFc2F2ZWQYEiADKAkiZgoVQ3JlYXRlU2NoZWR1bGVSZXF1ZXN0EiUKBHNwZWMYASABKAsyFy53YXJyZW4udjEuU2NoZWR1bGVTcGVjEg8KB2RyeV9ydW4YAiABKAgSFQoNY2hvc2VuX2ltYWdlcxgDIAMoCSJRChZDcmVhdGVTY2hlZHVsZVJlc3BvbnNlEiUKCHNjaGVkdWxlGAEgASgLMhMud2FycmVuLnYxLlNjaGVkdWxlEhAKCHdhcm5pbmdzGAIgAygJIj0KFExpc3RTY2hlZHVsZXNSZXF1ZXN0EhEKCXBhZ2Vfc2l6ZRgBIAEoDRISCgpwYWdlX3Rva2VuGAIgASgJIlgKFUxpc3RTY2hlZHVsZXNSZXNwb25zZRImCglzY2hlZHVsZXMYASADKAsyEy53YXJyZW4udjEuU2NoZWR1bGUSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJIiIKEkdldFNjaGVkdWxlUmVxdWVzdBIMCgRuYW1lGAEgASgJIjwKE0dldFNjaGVkdWxlUmVzcG9uc2USJQoIc2NoZWR1bGUYASABKAsyEy53YXJyZW4udjEuU2NoZWR1bGUiZgoVVXBkYXRlU2NoZWR1bGVSZXF1ZXN0EiUKBHNwZWMYASABKAsyFy53YXJyZW4udjEuU2NoZWR1bGVTcGVjEg8KB3ZlcnNpb24YAiABKAQSFQoNY2hvc2VuX2ltYWdlcxgDIAMoCSJRChZVcGRhdGVTY2hlZHVsZVJlc3BvbnNlEiUKCHNjaGVkdWxlGAEgASgLMhMud2FycmVuLnYxLlNjaGVkdWxlEhAKCHdhcm5pbmdzGAIgAygJIiIKElJ1blNjaGVkdWxlUmVxdWVzdBIMCgRuYW1lGAEgASgJIkkKE1J1blNjaGVkdWxlUmVzcG9uc2USJQoIc2NoZWR1bGUYASABKAsyEy53YXJyZW4udjEuU2NoZWR1bGUSCwoDcnVuGAIgASgEIiUKFURlbGV0ZVNjaGVkdWxlUmVxdWVzdBIMCgRuYW1lGAEgASgJIj8KFkRlbGV0ZVNjaGVkdWxlUmVzcG9uc2USJQoIc2NoZWR1bGUYASABKAsyEy53YXJyZW4udjEuU2NoZWR1bGUqfgoNT3ZlcmxhcFBvbGljeRIeChpPVkVSTEFQX1BPTElDWV9VTlNQRUNJRklFRBAAEhcKE09WRVJMQVBfUE9MSUNZX1NLSVAQARIYChRPVkVSTEFQX1BPTElDWV9BTExPVxACEhoKFk9WRVJMQVBfUE9MSUNZX1JFUExBQ0UQAypsCg9NaXNzZWRSdW5Qb2xpY3kSIQodTUlTU0VEX1JVTl9QT0xJQ1lfVU5TUEVDSUZJRUQQABIaChZNSVNTRURfUlVOX1BPTElDWV9PTkNFEAESGgoWTUlTU0VEX1JVTl9QT0xJQ1lfU0tJUBACKtYBChBTY2hlZHVsZVJ1blN0YXRlEiIKHlNDSEVEVUxFX1JVTl9TVEFURV9VTlNQRUNJRklFRBAAEh4KGlNDSEVEVUxFX1JVTl9TVEFURV9SVU5OSU5HEAESHwobU0NIRURVTEVfUlVOX1NUQVRFX0NPTVBMRVRFEAISHQoZU0NIRURVTEVfUlVOX1NUQVRFX0ZBSUxFRBADEh4KGlNDSEVEVUxFX1JVTl9TVEFURV9TS0lQUEVEEAQSHgoaU0NIRURVTEVfUlVOX1NUQVRFX1NUT1BQRUQQBTLWBAoPU2NoZWR1bGVTZXJ2aWNlEmEKDkNyZWF0ZVNjaGVkdWxlEiAud2FycmVuLnYxLkNyZWF0ZVNjaGVkdWxlUmVxdWVzdBohLndhcnJlbi52MS5DcmVhdGVTY2hlZHVsZVJlc3BvbnNlIgrKpRkGCgICAxgBEmEKDUxpc3RTY2hlZHVsZXMSHy53YXJyZW4udjEuTGlzdFNjaGVkdWxlc1JlcXVlc3QaIC53YXJyZW4udjEuTGlzdFNjaGVkdWxlc1Jlc3BvbnNlIg2QAgHKpRkGCgQBAgMHElsKC0dldFNjaGVkdWxlEh0ud2FycmVuLnYxLkdldFNjaGVkdWxlUmVxdWVzdBoeLndhcnJlbi52MS5HZXRTY2hlZHVsZVJlc3BvbnNlIg2QAgHKpRkGCgQBAgMHEmIKDlVwZGF0ZVNjaGVkdWxlEiAud2FycmVuLnYxLlVwZGF0ZVNjaGVkdWxlUmVxdWVzdBohLndhcnJlbi52MS5VcGRhdGVTY2hlZHVsZVJlc3BvbnNlIgvKpRkHCgMCAwcYARJZCgtSdW5TY2hlZHVsZRIdLndhcnJlbi52MS5SdW5TY2hlZHVsZVJlcXVlc3QaHi53YXJyZW4udjEuUnVuU2NoZWR1bGVSZXNwb25zZSILyqUZBwoDAgMHGAESYQoORGVsZXRlU2NoZWR1bGUSIC53YXJyZW4udjEuRGVsZXRlU2NoZWR1bGVSZXF1ZXN0GiEud2FycmVuLnYxLkRlbGV0ZVNjaGVkdWxlUmVzcG9uc2UiCsqlGQYKAgIDGAFCM1oxZ2l0aHViLmNvbS9jdWVtYnkvd2FycmVuL3Byb3RvL3dhcnJlbi92MTt3YXJyZW52MWIGcHJvdG8z", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warren_v1_access, file_warren_v1_meta, file_warren_v1_service]);
 
 /**
  * Starts a job or a backup again and again, at times that a cron expression describes.
@@ -259,6 +259,14 @@ export type ScheduleSpec = Message<"warren.v1.ScheduleSpec"> & {
      */
     value: ScheduledStackBackup;
     case: "stackBackup";
+  } | {
+    /**
+     * Each run restores the newest backup of a stack as a copy, tests the copy, and removes it.
+     *
+     * @generated from field: warren.v1.ScheduledRehearsal rehearsal = 12;
+     */
+    value: ScheduledRehearsal;
+    case: "rehearsal";
   } | { case: undefined; value?: undefined };
 };
 
@@ -268,6 +276,30 @@ export type ScheduleSpec = Message<"warren.v1.ScheduleSpec"> & {
  */
 export const ScheduleSpecSchema: GenMessage<ScheduleSpec> = /*@__PURE__*/
   messageDesc(file_warren_v1_schedule, 3);
+
+/**
+ * @generated from message warren.v1.ScheduledRehearsal
+ */
+export type ScheduledRehearsal = Message<"warren.v1.ScheduledRehearsal"> & {
+  /**
+   * @generated from field: string stack = 1;
+   */
+  stack: string;
+
+  /**
+   * The time for the start of the services and for the checks. Default: 30 minutes.
+   *
+   * @generated from field: google.protobuf.Duration timeout = 2;
+   */
+  timeout?: Duration | undefined;
+};
+
+/**
+ * Describes the message warren.v1.ScheduledRehearsal.
+ * Use `create(ScheduledRehearsalSchema)` to create a new message.
+ */
+export const ScheduledRehearsalSchema: GenMessage<ScheduledRehearsal> = /*@__PURE__*/
+  messageDesc(file_warren_v1_schedule, 4);
 
 /**
  * Where scheduled backups go, and how many are kept.
@@ -309,7 +341,7 @@ export type ScheduledBackup = Message<"warren.v1.ScheduledBackup"> & {
  * Use `create(ScheduledBackupSchema)` to create a new message.
  */
 export const ScheduledBackupSchema: GenMessage<ScheduledBackup> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 4);
+  messageDesc(file_warren_v1_schedule, 5);
 
 /**
  * How to reach an S3 server.
@@ -343,7 +375,7 @@ export type S3Settings = Message<"warren.v1.S3Settings"> & {
  * Use `create(S3SettingsSchema)` to create a new message.
  */
 export const S3SettingsSchema: GenMessage<S3Settings> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 5);
+  messageDesc(file_warren_v1_schedule, 6);
 
 /**
  * Backups of one volume.
@@ -381,7 +413,7 @@ export type ScheduledVolumeBackup = Message<"warren.v1.ScheduledVolumeBackup"> &
  * Use `create(ScheduledVolumeBackupSchema)` to create a new message.
  */
 export const ScheduledVolumeBackupSchema: GenMessage<ScheduledVolumeBackup> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 6);
+  messageDesc(file_warren_v1_schedule, 7);
 
 /**
  * Backups of all data of a stack, with its deploy, files and secrets.
@@ -433,7 +465,7 @@ export type ScheduledStackBackup = Message<"warren.v1.ScheduledStackBackup"> & {
  * Use `create(ScheduledStackBackupSchema)` to create a new message.
  */
 export const ScheduledStackBackupSchema: GenMessage<ScheduledStackBackup> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 7);
+  messageDesc(file_warren_v1_schedule, 8);
 
 /**
  * One run of a schedule.
@@ -563,7 +595,7 @@ export type ScheduleRun = Message<"warren.v1.ScheduleRun"> & {
  * Use `create(ScheduleRunSchema)` to create a new message.
  */
 export const ScheduleRunSchema: GenMessage<ScheduleRun> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 8);
+  messageDesc(file_warren_v1_schedule, 9);
 
 /**
  * @generated from message warren.v1.CreateScheduleRequest
@@ -594,7 +626,7 @@ export type CreateScheduleRequest = Message<"warren.v1.CreateScheduleRequest"> &
  * Use `create(CreateScheduleRequestSchema)` to create a new message.
  */
 export const CreateScheduleRequestSchema: GenMessage<CreateScheduleRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 9);
+  messageDesc(file_warren_v1_schedule, 10);
 
 /**
  * @generated from message warren.v1.CreateScheduleResponse
@@ -618,7 +650,7 @@ export type CreateScheduleResponse = Message<"warren.v1.CreateScheduleResponse">
  * Use `create(CreateScheduleResponseSchema)` to create a new message.
  */
 export const CreateScheduleResponseSchema: GenMessage<CreateScheduleResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 10);
+  messageDesc(file_warren_v1_schedule, 11);
 
 /**
  * @generated from message warren.v1.ListSchedulesRequest
@@ -644,7 +676,7 @@ export type ListSchedulesRequest = Message<"warren.v1.ListSchedulesRequest"> & {
  * Use `create(ListSchedulesRequestSchema)` to create a new message.
  */
 export const ListSchedulesRequestSchema: GenMessage<ListSchedulesRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 11);
+  messageDesc(file_warren_v1_schedule, 12);
 
 /**
  * @generated from message warren.v1.ListSchedulesResponse
@@ -668,7 +700,7 @@ export type ListSchedulesResponse = Message<"warren.v1.ListSchedulesResponse"> &
  * Use `create(ListSchedulesResponseSchema)` to create a new message.
  */
 export const ListSchedulesResponseSchema: GenMessage<ListSchedulesResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 12);
+  messageDesc(file_warren_v1_schedule, 13);
 
 /**
  * @generated from message warren.v1.GetScheduleRequest
@@ -685,7 +717,7 @@ export type GetScheduleRequest = Message<"warren.v1.GetScheduleRequest"> & {
  * Use `create(GetScheduleRequestSchema)` to create a new message.
  */
 export const GetScheduleRequestSchema: GenMessage<GetScheduleRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 13);
+  messageDesc(file_warren_v1_schedule, 14);
 
 /**
  * @generated from message warren.v1.GetScheduleResponse
@@ -702,7 +734,7 @@ export type GetScheduleResponse = Message<"warren.v1.GetScheduleResponse"> & {
  * Use `create(GetScheduleResponseSchema)` to create a new message.
  */
 export const GetScheduleResponseSchema: GenMessage<GetScheduleResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 14);
+  messageDesc(file_warren_v1_schedule, 15);
 
 /**
  * @generated from message warren.v1.UpdateScheduleRequest
@@ -736,7 +768,7 @@ export type UpdateScheduleRequest = Message<"warren.v1.UpdateScheduleRequest"> &
  * Use `create(UpdateScheduleRequestSchema)` to create a new message.
  */
 export const UpdateScheduleRequestSchema: GenMessage<UpdateScheduleRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 15);
+  messageDesc(file_warren_v1_schedule, 16);
 
 /**
  * @generated from message warren.v1.UpdateScheduleResponse
@@ -760,7 +792,7 @@ export type UpdateScheduleResponse = Message<"warren.v1.UpdateScheduleResponse">
  * Use `create(UpdateScheduleResponseSchema)` to create a new message.
  */
 export const UpdateScheduleResponseSchema: GenMessage<UpdateScheduleResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 16);
+  messageDesc(file_warren_v1_schedule, 17);
 
 /**
  * @generated from message warren.v1.RunScheduleRequest
@@ -777,7 +809,7 @@ export type RunScheduleRequest = Message<"warren.v1.RunScheduleRequest"> & {
  * Use `create(RunScheduleRequestSchema)` to create a new message.
  */
 export const RunScheduleRequestSchema: GenMessage<RunScheduleRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 17);
+  messageDesc(file_warren_v1_schedule, 18);
 
 /**
  * @generated from message warren.v1.RunScheduleResponse
@@ -801,7 +833,7 @@ export type RunScheduleResponse = Message<"warren.v1.RunScheduleResponse"> & {
  * Use `create(RunScheduleResponseSchema)` to create a new message.
  */
 export const RunScheduleResponseSchema: GenMessage<RunScheduleResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 18);
+  messageDesc(file_warren_v1_schedule, 19);
 
 /**
  * @generated from message warren.v1.DeleteScheduleRequest
@@ -818,7 +850,7 @@ export type DeleteScheduleRequest = Message<"warren.v1.DeleteScheduleRequest"> &
  * Use `create(DeleteScheduleRequestSchema)` to create a new message.
  */
 export const DeleteScheduleRequestSchema: GenMessage<DeleteScheduleRequest> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 19);
+  messageDesc(file_warren_v1_schedule, 20);
 
 /**
  * @generated from message warren.v1.DeleteScheduleResponse
@@ -835,7 +867,7 @@ export type DeleteScheduleResponse = Message<"warren.v1.DeleteScheduleResponse">
  * Use `create(DeleteScheduleResponseSchema)` to create a new message.
  */
 export const DeleteScheduleResponseSchema: GenMessage<DeleteScheduleResponse> = /*@__PURE__*/
-  messageDesc(file_warren_v1_schedule, 20);
+  messageDesc(file_warren_v1_schedule, 21);
 
 /**
  * @generated from enum warren.v1.OverlapPolicy
