@@ -58,6 +58,7 @@ var actions = []action{
 	{"all-disks-full", everything, nil, fillAllManagers},
 	{"orderly-reboot", everything, nil, rebootDatabase},
 	{"lost-database", everything, nil, loseDatabase},
+	{"stack-copy", everything, nil, copyStack},
 	{"restore-by-time", everything, nil, restoreByTime},
 	{"disturb-migration", everything, nodes, disturbMigration},
 	{"backup-quorum", everything, managers, backUpQuorum},

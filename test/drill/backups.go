@@ -47,6 +47,13 @@ func backUpStack(ctx context.Context, d *drill, _ step) error {
 	})
 }
 
+// copyStack runs a copy of the stack, and removes it. No request to the original may fail.
+func copyStack(ctx context.Context, d *drill, _ step) error {
+	d.command(ctx, intent{}, "stack", "copy", "shop", "staging", patience)
+	d.command(ctx, intent{}, "stack", "rm", "staging")
+	return nil
+}
+
 // restoreByTime makes a backup before and after a deploy, and restores the stack to a time between them.
 func restoreByTime(ctx context.Context, d *drill, _ step) error {
 	release, first := d.application.deployed, d.command(ctx, intent{}, "stack", "backup", "shop")

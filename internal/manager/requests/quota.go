@@ -37,7 +37,8 @@ func checkQuotas(before, after state.Snapshot, changes []state.Change) error {
 		checked[stack] = true
 		used, earlier := useOf(after, stack), useOf(before, stack)
 		if err := used.Check(quota); err != nil && (used.Tasks > earlier.Tasks || used.NanoCPUs > earlier.NanoCPUs || used.MemoryBytes > earlier.MemoryBytes || earlier.Check(quota) == nil) {
-			return refusal.NotPossible("stack %s cannot use that much: %s: change the services, or ask an admin to run `warrenctl stack quota %[1]s`", stack, err)
+			return refusal.NotPossible("stack %s cannot use that much: %s: %schange the services, or ask an admin to run `warrenctl stack quota %[1]s`",
+				stack, err, copiesRemedy(after, stack))
 		}
 		if err := used.CheckVolumes(quota); err != nil && used.MirroredBytes > earlier.MirroredBytes {
 			return refusal.NotPossible("stack %s cannot use that much: %s: choose smaller sizes, or ask an admin to run `warrenctl stack quota %[1]s`", stack, err)
@@ -60,6 +61,15 @@ func AddQuota(ctx context.Context, s state.Snapshot, entry *warrenv1.StackEntry)
 		entry.Used = &warrenv1.StackQuota{NanoCpus: used.NanoCPUs, MemoryBytes: used.MemoryBytes, Tasks: uint32(used.Tasks)}
 		entry.Used.ImageSpaceBytes, entry.Used.MirroredBytes = images, used.MirroredBytes
 	}
+}
+
+func copiesRemedy(s state.Snapshot, stack string) string {
+	for other := range s.Stacks() {
+		if other.GetCopy().GetOriginal() == stack {
+			return "its copies count, too: remove a copy, "
+		}
+	}
+	return ""
 }
 
 // accountOf returns the stack whose quota applies: a copy counts against that of its original.

@@ -13,6 +13,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/command"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/view"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -40,6 +41,9 @@ type CopyFlags struct {
 }
 
 func (f *CopyFlags) request(ctx context.Context, s *command.Session) (req *warrenv1.CopyStackRequest, err error) {
+	if !specs.IsName(f.Copy) {
+		return nil, failure.Usagef("%q is no name for a copy: use a-z, 0-9, - and _, as in staging", f.Copy)
+	}
 	req = &warrenv1.CopyStackRequest{
 		Stack: f.Stack, Copy: f.Copy, NoData: f.NoData, Replace: f.Replace, DryRun: f.DryRun, Node: f.Node,
 		Openings: &warrenv1.CopyOpenings{Routes: map[string]string{}, Public: f.Public, Outbound: f.Outbound, Schedules: f.Schedules, Share: f.Share},
@@ -125,7 +129,8 @@ func (f *CopyFlags) showPlan(s *command.Session, msg *warrenv1.CopyStackResponse
 		return nil
 	case len(plan.GetParts()) > 0:
 		table := view.BackupParts(plan.GetParts())
-		table.Columns[2].Wide = true // the method concerns the original
+		table.Columns[2].Wide = true                           // the method concerns the original
+		table.Columns[3].Wide = plan.GetBackup().GetId() == "" // only a backup has sizes
 		err = errors.Join(output.ListFlags{}.List(on, table), on.Println(""))
 	}
 	ShowIsolation(on, plan.GetDeploy())

@@ -15,6 +15,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/command"
 	"github.com/cuemby/warren/internal/ctl/command/lookcmd"
 	"github.com/cuemby/warren/internal/ctl/output/view"
+	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -48,6 +49,9 @@ func (c *ScheduleRun) Run(ctx context.Context, s *command.Session) error {
 		s.Err.Printf("The %s has started. `warrenctl schedule history %s` shows its result.", what, c.Schedule)
 		return nil
 	}
+	if stack := res.GetSchedule().GetSpec().GetRehearsal().GetStack(); stack != "" {
+		s.Err.Printf("The rehearsal has started. `warrenctl why stack %s-rehearsal` shows how far it is.", stack)
+	}
 	warned := ""
 	run, err := awaitRun(ctx, s, c.Schedule, res.GetRun(), func(run *warrenv1.ScheduleRun) bool {
 		if m := run.GetMessage(); !isJob && run.GetEndedAt() == nil && m != "" && m != warned {
@@ -71,6 +75,10 @@ func (c *ScheduleRun) Run(ctx context.Context, s *command.Session) error {
 		return result
 	case run.GetState() != warrenv1.ScheduleRunState_SCHEDULE_RUN_STATE_COMPLETE:
 		return fmt.Errorf("run %d of %s: %s", run.GetNumber(), c.Schedule, cmp.Or(run.GetMessage(), view.RunResult(run.GetState())))
+	}
+	if res.GetSchedule().GetSpec().GetRehearsal() != nil {
+		took := run.GetEndedAt().AsTime().Sub(run.GetStartedAt().AsTime())
+		return s.Print("Restored and tested backup " + run.GetBackupId() + " in " + texts.Age(took) + texts.WithPrefix("; ", run.GetMessage()))
 	}
 	return s.Print(cmp.Or(run.GetBackupId(), run.GetFile()))
 }

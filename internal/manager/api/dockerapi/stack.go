@@ -21,7 +21,11 @@ func stackOf(labels map[string]string) string { return labels[specs.StackLabel] 
 func (h *Handler) deployPart(ctx context.Context, stack string, part *warrenv1.DeployStackRequest) ([]string, error) {
 	part.Name, part.Part, part.AllowWaiting = stack, true, true
 	res, err := h.calls.stacks.DeployStack(ctx, part)
-	return res.GetWarnings(), err
+	warnings := res.GetWarnings()
+	for _, change := range res.GetIsolation() {
+		warnings = append(warnings, "changed, because stack "+stack+" is a copy: "+change)
+	}
+	return warnings, err
 }
 
 // stack returns a stack, or nothing if it does not exist.

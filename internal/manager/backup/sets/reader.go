@@ -84,7 +84,7 @@ func (s *Store) chooseIn(ctx context.Context, stack string, choice *warrenv1.Bac
 // cluster also knows earlier passphrases, and has the records in memory.
 func (b *Backup) Verify(ctx context.Context) error {
 	if b.key.passphrase != b.source.passphrases[0] {
-		return fmt.Errorf("the passphrase of schedule %s does not open its backups: give it the earlier one again", b.Record.GetSchedule())
+		return fmt.Errorf("the passphrase is wrong for the backups of schedule %s: give it the earlier one again", b.Record.GetSchedule())
 	}
 	name := b.Record.GetId() + suffix
 	file, err := b.tree.ReadFile(ctx, b.path(recordsDir, name), maxRecordBytes)

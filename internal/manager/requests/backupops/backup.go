@@ -86,6 +86,8 @@ func scheduleToRun(s state.Snapshot, req *warrenv1.BackUpStackRequest) (*warrenv
 		names = append(names, schedule.GetMeta().GetId())
 	}
 	switch {
+	case s.Stack(stack).GetCopy() != nil:
+		return nil, refusal.NotPossible("stack %s is a copy, and copies have no backups: `warrenctl volume backup` saves a volume to a file", stack)
 	case len(names) == 0:
 		return nil, refusal.NotPossible("stack %s has no target for backups: an operator of the whole cluster chooses one with "+
 			"`warrenctl stack backup %[1]s --to s3://BUCKET/PREFIX --passphrase-file FILE`", stack)

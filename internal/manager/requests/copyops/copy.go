@@ -17,6 +17,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/stackcopy"
+	"github.com/cuemby/warren/internal/manager/rules/stackdata"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/trust/caller"
 	"github.com/cuemby/warren/internal/trust/pki"
@@ -34,7 +35,7 @@ type Handler struct {
 // Copy answers a call of CopyStack.
 func (h *Handler) Copy(ctx context.Context, req *warrenv1.CopyStackRequest, send func(*warrenv1.CopyStackResponse) error) error {
 	s := h.Store.Snapshot()
-	if req.GetNoData() && req.GetReplace() {
+	if req.GetNoData() && req.GetReplace() && s.Stack(req.GetCopy()).GetCopy().GetDataAt() != nil {
 		return refusal.Errorf(refusal.Mistake, "--replace renews the data: for an empty copy, first run `warrenctl stack rm %s`", req.GetCopy())
 	}
 	if err := cmp.Or(admission.CheckFormatFor(s, req), checkCaller(ctx, s, req)); err != nil {
@@ -52,6 +53,9 @@ func (h *Handler) Copy(ctx context.Context, req *warrenv1.CopyStackRequest, send
 		return send(res)
 	}
 	if req.GetBackup() != nil {
+		if req.GetBackup().GetFrom() == nil && len(stackdata.Schedules(s, req.GetStack())) == 0 {
+			return refusal.NotFound("stack %s has no backups: without --at and --backup, the copy gets its present data", req.GetStack())
+		}
 		b, err := h.Sets.Choose(ctx, req.GetStack(), req.GetBackup())
 		if err != nil {
 			return err
@@ -73,6 +77,8 @@ func (h *Handler) Copy(ctx context.Context, req *warrenv1.CopyStackRequest, send
 		return err
 	}
 	b, release, err := h.backUp(ctx, req.GetStack(), func(p *warrenv1.BackupProgress) {
+		p = proto.CloneOf(p)
+		p.Activity = "backing up " + req.GetStack() + ": " + p.GetActivity()
 		_ = forward(&warrenv1.RestoreStackResponse{Progress: p}) // if the user has left, ctx ends
 	})
 	if err != nil {

@@ -29,6 +29,9 @@ import (
 // removalTime limits the wait for the removal of the previous rehearsal's copy.
 const removalTime = 5 * time.Minute
 
+// stableTime is how long the tasks must run without a restart. A program may find bad data only after its start.
+const stableTime = 30 * time.Second
+
 // rehearsal is one run of a schedule with the action `rehearsal`.
 type rehearsal struct {
 	*Handler
@@ -42,7 +45,7 @@ type rehearsal struct {
 // Rehearse restores the newest backup of a stack as a copy, and tests the copy. It returns the id of the
 // backup, and what it could not test. RemoveExpired removes the copy when the run has ended.
 func (h *Handler) Rehearse(ctx context.Context, schedule *warrenv1.ScheduleSpec) (backup, note string, err error) {
-	ctx = caller.With(ctx, caller.Caller{Role: warrenv1.Role_ROLE_MANAGER, Name: "schedule " + schedule.GetName()})
+	ctx = caller.With(ctx, caller.Caller{Role: warrenv1.Role_ROLE_ADMIN, Name: "schedule " + schedule.GetName()})
 	original := schedule.GetRehearsal().GetStack()
 	r := &rehearsal{Handler: h, schedule: schedule, original: original, name: original + "-rehearsal"}
 	for _, step := range []func(context.Context) error{r.prepare, r.restore, r.findImages, r.test} {
@@ -136,7 +139,7 @@ func (r *rehearsal) findImages(ctx context.Context) error {
 func (r *rehearsal) test(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, specs.RehearsalTimeout(r.schedule.GetRehearsal()))
 	defer cancel()
-	if err := r.awaitServices(ctx); err != nil {
+	if err := r.awaitServices(ctx, 0); err != nil {
 		return err
 	}
 	_, err := r.Restores.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
@@ -156,11 +159,11 @@ func (r *rehearsal) test(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.awaitServices(ctx)
+	return r.awaitServices(ctx, stableTime)
 }
 
 // awaitServices waits until all services are stable, or until one has failed.
-func (r *rehearsal) awaitServices(ctx context.Context) error {
+func (r *rehearsal) awaitServices(ctx context.Context, stable time.Duration) error {
 	for {
 		changed, s := r.Store.Changed(), r.Store.Snapshot()
 		if stack := s.Stack(r.name); stack == nil || stack.GetRemoving() {
@@ -169,7 +172,7 @@ func (r *rehearsal) awaitServices(ctx context.Context) error {
 		var wake time.Time
 		var open *warrenv1.Service
 		for _, service := range r.services(s) {
-			outcome := outcomeOf(s, service)
+			outcome := outcomeOf(s, service, stable)
 			if outcome.Message != "" {
 				return fmt.Errorf("service %s has failed: %s%s", r.shortName(service), outcome.Message, lastLines(s, service))
 			}
@@ -192,7 +195,7 @@ func (r *rehearsal) awaitServices(ctx context.Context) error {
 }
 
 // outcomeOf judges a service like a deploy, but a check must also end. Only a failure has a message.
-func outcomeOf(s state.Snapshot, service *warrenv1.Service) progress.Outcome {
+func outcomeOf(s state.Snapshot, service *warrenv1.Service, stable time.Duration) progress.Outcome {
 	if progress.Completed(s, service) {
 		return progress.Outcome{Result: changes.Succeeded}
 	}
@@ -200,10 +203,17 @@ func outcomeOf(s state.Snapshot, service *warrenv1.Service) progress.Outcome {
 		return progress.Outcome{Message: progress.TaskFailure(s, service)}
 	}
 	outcome := progress.OutcomeOf(s, service, time.Now())
-	if outcome.Result == changes.Succeeded {
-		outcome.Message = ""
+	if outcome.Result != changes.Succeeded {
+		return outcome
 	}
-	return outcome
+	for t := range s.TasksByService(service.GetMeta().GetId()) {
+		// The clock of its node may be ahead.
+		until := times.Earlier(t.GetStatus().GetStartedAt().AsTime(), t.GetMeta().GetUpdatedAt().AsTime()).Add(stable)
+		if slot.Running(t) && until.After(time.Now()) {
+			return progress.Outcome{Wake: until}
+		}
+	}
+	return progress.Outcome{Result: changes.Succeeded}
 }
 
 // lastLines returns the end of the logs of a failed task. The logs themselves disappear with the copy.

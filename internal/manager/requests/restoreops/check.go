@@ -70,7 +70,11 @@ func (r *restore) check(ctx context.Context) (*warrenv1.RestoreStackResponse, er
 		part.Node = s.Hostname(targets[0].GetNodeId())
 		first.Parts = append(first.Parts, part)
 	}
-	r.warnOfUnsaved(s)
+	if r.copy == nil || !r.copy.req.GetNoData() {
+		r.warnOfUnsaved(s)
+	} else if len(present) > 0 {
+		r.warn("the copy keeps its present data")
+	}
 	if first.Warnings = r.warnings; first.GetReplaces() && !r.req.GetNoBackup() {
 		_, err = r.undoSchedule(s)
 	}

@@ -161,3 +161,26 @@ func TestCopyStaysIsolated(t *testing.T) {
 		}
 	}
 }
+
+func TestServicesCannotCrossBorderOfCopy(t *testing.T) {
+	c, b := deployed(t, shop("1"), "a")
+	c.mustCopy(b, &warrenv1.CopyStackRequest{Copy: "staging"})
+	update := func(name string, change edit) error {
+		_, err := c.h.Write.Do(c.ctx(), func(s state.Snapshot, t *state.Transaction) error {
+			state.Update(t, s.ServiceByName(name), func(after *warrenv1.Service) {
+				after.Spec = proto.CloneOf(after.GetSpec())
+				change(after.GetSpec())
+			})
+			return nil
+		})
+		return err
+	}
+	inCopy := c.Store.Snapshot().ServiceByName("staging_db").GetSpec()
+	contains(t, update("staging_db", func(s *warrenv1.ServiceSpec) { s.Labels = nil }), "cannot leave or join")
+	contains(t, update("shop_db", func(s *warrenv1.ServiceSpec) { s.Labels = inCopy.GetLabels() }), "cannot leave or join")
+	contains(t, update("shop_db", func(s *warrenv1.ServiceSpec) { s.Networks = inCopy.GetNetworks() }), "cannot use network staging_")
+	contains(t, update("shop_db", mounts("staging_data")), "cannot use volume staging_data")
+	if err := update("staging_db", func(s *warrenv1.ServiceSpec) { s.GetReplicated().Replicas = 0 }); err != nil {
+		t.Error(err)
+	}
+}

@@ -50,6 +50,10 @@ func (r *restore) place(s state.Snapshot) error {
 			return err
 		}
 		if !placement.Open(s.Node(to.GetNodeId())) {
+			if r.copy != nil {
+				return refusal.NotPossible("the copy's data would be on node %s, which accepts no tasks: activate the node, "+
+					"or run `warrenctl stack rm %s` and copy to another node", s.Hostname(to.GetNodeId()), r.stack)
+			}
 			r.warn("node %s receives data, but accepts no tasks until `warrenctl node activate %[1]s`", s.Hostname(to.GetNodeId()))
 		}
 		if to.GetCreated() {

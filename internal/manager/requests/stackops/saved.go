@@ -49,7 +49,7 @@ func (h *Handler) PlanSaved(
 		return nil, nil, err
 	}
 	if len(p.problems) > 0 {
-		return nil, nil, refusal.NotPossible("the cluster cannot accept the deploy in the backup:%s", p.listProblems())
+		return nil, nil, refusal.NotPossible("the cluster cannot accept this content for stack %s:%s", saved.Stack, p.listProblems())
 	}
 	for _, v := range p.unstored {
 		unstored = append(unstored, v.secretID)

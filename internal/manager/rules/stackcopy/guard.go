@@ -29,14 +29,21 @@ func Exists(s state.Snapshot) bool {
 // Check returns an error if changes would weaken the isolation of a copy. It applies to all requests and
 // roles. s is the state after the changes.
 func Check(s state.Snapshot, changes []state.Change) error {
+	if !Exists(s) {
+		return nil
+	}
 	for _, change := range changes {
 		kind, spec := specOf(s, change.After)
-		if _, before := specOf(s, change.Before); spec == nil || before != nil && proto.Equal(before.(proto.Message), spec.(proto.Message)) {
+		_, before := specOf(s, change.Before)
+		if spec == nil || before != nil && proto.Equal(before.(proto.Message), spec.(proto.Message)) {
 			continue
 		}
-		stack := scope.StackOf(spec)
-		if schedule, is := spec.(*warrenv1.ScheduleSpec); is {
-			stack = cmp.Or(schedule.GetStackBackup().GetStack(), schedule.GetRehearsal().GetStack(), scope.StackOf(schedule.GetJob()), stack)
+		what, stack := kind+" "+spec.GetName(), stackOf(spec)
+		if before != nil && (stackOf(before) != stack || scope.StackOf(before) != scope.StackOf(spec)) && (Contains(s, before) || Contains(s, spec)) {
+			return refusal.NotPossible("%s cannot leave or join an isolated copy: keep its label %s", what, specs.StackLabel)
+		}
+		if err := checkUsesOfCopies(s, what, spec); err != nil {
+			return err
 		}
 		c := Of(s, stack)
 		if c == nil {
@@ -44,9 +51,41 @@ func Check(s state.Snapshot, changes []state.Change) error {
 		}
 		c.noteIf(kind == mirror, "no second copy")
 		if c.examine(spec); len(c.notes) > 0 {
-			return refusal.NotPossible("stack %s is an isolated copy of %s, so %s %s gets %s: remove this setting; "+
-				"`warrenctl help copies` shows what a copy can have", c.Name, c.GetOriginal(), kind, spec.GetName(),
-				strings.Join(slices.Sorted(maps.Keys(c.notes)), "; "))
+			return refusal.NotPossible("stack %s is an isolated copy of %s, so %s gets %s: `warrenctl help copies` shows what you can open",
+				c.Name, c.GetOriginal(), what, strings.Join(slices.Sorted(maps.Keys(c.notes)), "; "))
+		}
+	}
+	return nil
+}
+
+// stackOf returns the stack of an object, or the one on which a schedule acts.
+func stackOf(spec reach.Spec) string {
+	if schedule, is := spec.(*warrenv1.ScheduleSpec); is {
+		return cmp.Or(schedule.GetStackBackup().GetStack(), schedule.GetRehearsal().GetStack(), scope.StackOf(schedule.GetJob()))
+	}
+	return scope.StackOf(spec)
+}
+
+// checkUsesOfCopies refuses an object that uses a part of a copy from outside. The copy could reach this
+// object, and could not be removed.
+func checkUsesOfCopies(s state.Snapshot, what string, spec reach.Spec) error {
+	for _, use := range reach.Of(s, spec) {
+		var used scope.Spec
+		switch use.Kind {
+		case reach.Network:
+			used = s.Network(use.Name).GetSpec()
+		case reach.Volume:
+			used = s.VolumeByName(use.Name).GetSpec()
+		case reach.Secret:
+			used = s.Secret(use.Name).GetSpec()
+		case reach.Provider, reach.Backend:
+			used = s.ServiceByName(use.Name).GetSpec()
+		default:
+			continue
+		}
+		if Contains(s, used) && scope.StackOf(used) != stackOf(spec) {
+			return refusal.NotPossible("%s cannot use %s, because stack %s is an isolated copy: reach it with `warrenctl exec`, `cp` or `port-forward`",
+				what, use.Text, scope.StackOf(used))
 		}
 	}
 	return nil
@@ -64,6 +103,8 @@ func specOf(s state.Snapshot, o state.Object) (kind string, _ reach.Spec) {
 		return "network", o.GetSpec()
 	case *warrenv1.Volume:
 		return "volume", o.GetSpec()
+	case *warrenv1.Secret:
+		return specs.SecretKindName(o.GetSpec().GetKind()), o.GetSpec()
 	case *warrenv1.Mirror:
 		return mirror, s.Volume(o.GetMeta().GetId()).GetSpec()
 	}

@@ -33,7 +33,7 @@ func (d *deploy) routes(spec *warrenv1.ServiceSpec) {
 		}
 		if users := []string{d.GetRouteUser()}; !d.GetOpenings().GetPublic() || r.GetForwardAuth() != nil {
 			d.noteIf(r.GetForwardAuth() != nil, "no auth service")
-			d.noteIf(r.GetAuthSecret() != "" || !slices.Equal(r.GetAuthUsers(), users), "the copy's password for %s (see --public)", host)
+			d.noteIf(r.GetAuthSecret() != "" || !slices.Equal(r.GetAuthUsers(), users), "the copy's password for %s", host)
 			r.ForwardAuth, r.AuthSecret, r.AuthUsers = nil, "", users
 		}
 		r.AuthSecret = d.secret(warrenv1.SecretKind_SECRET_KIND_SECRET, r.GetAuthSecret())
