@@ -158,5 +158,5 @@ func (f *CopyFlags) showResult(s *command.Session, msg *warrenv1.CopyStackRespon
 	if err := s.Print(text); err != nil || msg.GetPassword() == "" {
 		return err
 	}
-	return s.Print("Protected routes have the user " + f.Copy + " and the password " + msg.GetPassword() + " (shown only now)")
+	return s.Print("Where a route asks for a login, give the user " + f.Copy + " and the password " + msg.GetPassword() + " (shown only now)")
 }

@@ -186,7 +186,7 @@ func (r *rehearsal) awaitServices(ctx context.Context, stable time.Duration) err
 		}
 		if err := awaitChange(ctx, changed, wake); errors.Is(err, context.DeadlineExceeded) {
 			why := condition.New(s, time.Now()).OfService(open, nil).GetReason()
-			return fmt.Errorf("service %s needs more than %s (--rehearse-timeout)%s%s", r.shortName(open),
+			return fmt.Errorf("service %s has not succeeded within %s (--rehearse-timeout)%s%s", r.shortName(open),
 				texts.Age(specs.RehearsalTimeout(r.schedule.GetRehearsal())), texts.WithPrefix(": ", why), lastLines(s, open))
 		} else if err != nil {
 			return err
@@ -255,7 +255,7 @@ func (r *rehearsal) checkData(s state.Snapshot, service *warrenv1.Service) error
 	if unsaved == "" || restored > 0 {
 		return nil
 	}
-	return fmt.Errorf("service %s has started empty, because the backup lacks %s: mount a named volume there that backups contain, "+
+	return fmt.Errorf("service %s has started empty, because the backup lacks %s: make a backup with a named volume there, "+
 		"or accept this with `x-warren: {rehearsal-empty: true}`", r.shortName(service), unsaved)
 }
 
