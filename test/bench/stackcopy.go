@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cuemby/warren/test/cluster"
+	daemons "github.com/cuemby/warren/test/cluster"
 	"github.com/cuemby/warren/test/image"
 )
 
@@ -90,7 +90,7 @@ func measureCopyRemains(ctx context.Context, b *bench, l *backupLab) error {
 			return err
 		}
 	}
-	err = cluster.AwaitWithin(ctx, time.Minute, "the removal of the copies", func(ctx context.Context) error {
+	err = daemons.AwaitWithin(ctx, time.Minute, "the removal of the copies", func(ctx context.Context) error {
 		after, err := list(ctx)
 		if left := slices.DeleteFunc(after, func(name string) bool { return slices.Contains(before, name) }); len(left) > 0 {
 			return fmt.Errorf("the copies have left %q", left)
