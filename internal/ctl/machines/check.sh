@@ -44,6 +44,6 @@ done
 # The first certificate in the file is that of the daemon, which contains its id and its cluster.
 for daemon in manager agent; do
 	file=/var/lib/warren/$daemon/identity.pem
-	[ ! -s $file ] || echo "member $daemon $(sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/{/END/q;/BEGIN/d;p}' $file | tr -d '\n')"
+	[ ! -s $file ] || echo "member $daemon $(sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/{/-END/q;/-BEGIN/d;p}' $file | tr -d '\n')"
 done
 true
