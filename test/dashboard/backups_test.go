@@ -13,7 +13,8 @@ import (
 	"github.com/cuemby/warren/test/simcluster"
 )
 
-func TestStackShowsAgeOfLastBackup(t *testing.T) {
+func startWithStack(t *testing.T) *simcluster.Cluster {
+	t.Helper()
 	c := start(t)
 	_, err := c.Client.Stacks.DeployStack(t.Context(), &warrenv1.DeployStackRequest{Name: "shop", Spec: &warrenv1.StackSpec{
 		Services: []*warrenv1.ServiceSpec{{
@@ -24,6 +25,11 @@ func TestStackShowsAgeOfLastBackup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return c
+}
+
+func TestStackShowsAgeOfLastBackup(t *testing.T) {
+	c := startWithStack(t)
 	b := open(t, c.Client)
 	b.visit("/stacks/shop")
 	b.sees("Last good backup: none")
@@ -35,7 +41,7 @@ func TestStackShowsAgeOfLastBackup(t *testing.T) {
 }
 
 func TestCopyShowsOriginalAndEnd(t *testing.T) {
-	c := start(t)
+	c := startWithStack(t)
 	req := &warrenv1.CopyStackRequest{Stack: "shop", Copy: "staging", NoData: true, Expires: durationpb.New(time.Hour)}
 	stream, err := c.Client.Backups.CopyStack(t.Context(), req)
 	for err == nil {
