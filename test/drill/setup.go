@@ -43,8 +43,9 @@ var (
 	nodes    = append(slices.Clone(managers), worker)
 )
 
-// dataBytes is the size of /var/lib/warren on each machine.
-const dataBytes = 512 << 20
+// dataBytes is the size of /var/lib/warren on each machine. A copy of the stack must fit, and
+// leave room for the backups of the original.
+const dataBytes = 1536 << 20
 
 // setUp creates the cluster and deploys the application.
 func (d *drill) setUp(ctx context.Context) error {

@@ -588,6 +588,9 @@ var groups = []Group{
 		{Path: "backup.command_mounts", Title: "Instead of"},
 		{Path: "backup.file_mounts", Title: "Plain files"},
 		{Path: "backup.skipped_mounts", Title: "Not saved"},
+		{Path: "backup.rehearsal_check", Title: "Checks rehearsals"},
+		{Path: "backup.rehearsal_empty", Title: "May start empty"},
+		{Path: "backup.needs_outside", Title: "Needs the outside"},
 	}},
 	{Title: "Rollback", Services: true, Fields: []*Field{
 		{Path: "rollback.parallelism", Title: "Parallelism", Flag: "rollback-parallelism", Value: "N", Help: "Number of tasks to replace at a time in a rollback; 0 for all at once (default: as in an update)", kind: parallelism},

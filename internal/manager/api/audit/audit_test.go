@@ -307,7 +307,7 @@ func TestAuditNeverRecordsSecrets(t *testing.T) {
 var fit = map[protoreflect.Name]bool{
 	"ref": true, "refs": true, "name": true, "addr": true, "advertise_addr": true, "task": true, "path": true, "host": true, "source": true,
 	"repository": true, "tag": true, "node": true, "nodes": true, "address": true, "device_cgroup_rules": true,
-	"stack": true, "volume": true,
+	"stack": true, "volume": true, "copy": true,
 }
 
 // fill sets every text field of m to a different marker. It adds each marker and its field to the

@@ -24,7 +24,7 @@ import (
 const fieldClasses = `
 ServiceSpec       name labels replicated global replicated_job global_job task! placement update rollback
 ServiceSpec       networks endpoint | node_loss depends_on job routes alerts auto_update shared_auths backup
-ServiceBackup     | command restore_command command_mounts file_mounts skipped_mounts
+ServiceBackup     | command restore_command command_mounts file_mounts skipped_mounts rehearsal_check rehearsal_empty needs_outside
 ReplicatedMode    replicas |
 ReplicatedJobMode replicas max_concurrent |
 JobPolicy         | timeout keep

@@ -21,6 +21,7 @@ import (
 const namesNothing = `
 ScheduleSpec          name labels cron timezone
 ScheduledVolumeBackup node
+ScheduledRehearsal    stack
 S3Settings            region
 ServiceSpec           name alerts
 Placement             constraints spread platforms image_platforms
