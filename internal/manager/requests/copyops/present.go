@@ -88,7 +88,7 @@ func (h *Handler) backUp(ctx context.Context, stack string, report func(*warrenv
 	}
 	if err != nil {
 		discard()
-		return nil, nil, cmp.Or(ctx.Err(), error(refusal.NotPossible("cannot read the present data of stack %s: %v; %s", stack, err, remedy)))
+		return nil, nil, cmp.Or(ctx.Err(), refusal.NotPossible("cannot read the present data of stack %s: %v; %s", stack, err, remedy))
 	}
 	return b, func() { b.Close(); discard() }, nil
 }
