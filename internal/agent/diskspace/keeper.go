@@ -16,6 +16,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/images"
 	"github.com/cuemby/warren/internal/agent/tasks/supervisor"
+	"github.com/cuemby/warren/internal/agent/workload"
 	"github.com/cuemby/warren/internal/model/lifecycle"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -85,7 +86,8 @@ func New(o Options) *Keeper {
 	return &Keeper{Options: o, outputDisk: func() (disk, error) {
 		var fs unix.Statfs_t
 		err := unix.Statfs(o.OutputDir, &fs)
-		return disk{total: fs.Blocks * uint64(fs.Bsize), free: fs.Bavail * uint64(fs.Bsize)}, err
+		total, free := workload.DiskSpace(&fs)
+		return disk{total: total, free: free}, err
 	}}
 }
 

@@ -40,7 +40,8 @@ func (s *Store) findDisk(ctx context.Context) (found disk, err error) {
 			continue
 		}
 		devices[1] = file.Dev
-		found.folder, found.total, found.free = filepath.Dir(root), fs.Blocks*uint64(fs.Bsize), fs.Bavail*uint64(fs.Bsize)
+		found.folder = filepath.Dir(root)
+		found.total, found.free = workload.DiskSpace(&fs)
 	}
 	found.hasContent = devices[0] == devices[1]
 	return found, nil

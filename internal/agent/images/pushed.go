@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cuemby/warren/internal/agent/images/pull"
+	"github.com/cuemby/warren/internal/agent/workload"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -282,7 +283,8 @@ func (s *Store) CheckPushRoom(ctx context.Context, size uint64) error {
 	if err := unix.Statfs(folder, &fs); err != nil {
 		return fmt.Errorf("measure the disk for images: %w", err)
 	}
-	return checkPushRoom(folder, disk{total: fs.Blocks * uint64(fs.Bsize), free: fs.Bavail * uint64(fs.Bsize)}, size)
+	total, free := workload.DiskSpace(&fs)
+	return checkPushRoom(folder, disk{total: total, free: free}, size)
 }
 
 func checkPushRoom(folder string, d disk, size uint64) error {

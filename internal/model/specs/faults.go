@@ -83,7 +83,7 @@ func FileSystemFaults(fs *warrenv1.NodeFileSystem) (kinds []warrenv1.NodeFaultKi
 func RefusesWrites(f *warrenv1.NodeFault, fs *warrenv1.NodeFileSystem) bool {
 	switch f.GetKind() {
 	case DiskFault:
-		return fs.GetFreeBytes() <= fs.GetTotalBytes()/100
+		return fs.GetFreeBytes() <= UsableBytes(fs)/100
 	case InodesFault:
 		return fs.GetFreeInodes() <= fs.GetTotalInodes()/100
 	}
@@ -116,7 +116,7 @@ func HasImages(all []*warrenv1.NodeFileSystem, fs *warrenv1.NodeFileSystem) bool
 
 // BytesPercent returns how much of a file system's space is in use.
 func BytesPercent(fs *warrenv1.NodeFileSystem) float64 {
-	return usedPercent(fs.GetFreeBytes(), fs.GetTotalBytes())
+	return usedPercent(fs.GetFreeBytes(), UsableBytes(fs))
 }
 
 // InodesPercent returns how many of a file system's inodes are in use. It is 0 if their number is not
@@ -161,4 +161,9 @@ func CompareForData(a, b *warrenv1.Node) int {
 		cmp.Compare(len(a.GetStatus().GetFaults()), len(b.GetStatus().GetFaults())),
 		cmp.Compare(b.GetFacts().GetDiskFreeBytes(), a.GetFacts().GetDiskFreeBytes()),
 	)
+}
+
+// UsableBytes returns the size of a file system without its reserved blocks, as in the percentage of df.
+func UsableBytes(fs *warrenv1.NodeFileSystem) uint64 {
+	return fs.GetTotalBytes() - min(fs.GetReservedBytes(), fs.GetTotalBytes())
 }

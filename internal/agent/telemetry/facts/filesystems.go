@@ -114,7 +114,8 @@ func MountPoint(folder string) string {
 // DiskUsage returns how many bytes of the fullest file system are in use, and its size.
 func (m *Machine) DiskUsage() (used, total uint64) {
 	fs := specs.Fullest(m.FileSystems(), specs.BytesPercent)
-	return fs.GetTotalBytes() - min(fs.GetFreeBytes(), fs.GetTotalBytes()), fs.GetTotalBytes()
+	usable := specs.UsableBytes(fs)
+	return usable - min(fs.GetFreeBytes(), usable), usable
 }
 
 // enoughFreeBytes is the free space above which a disk never counts as low on space. New containers
