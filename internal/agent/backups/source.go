@@ -93,6 +93,7 @@ func (p *part) findNodePath(path string) error {
 		p.warn("other machines may write to its file system (" + around.FSType + "): back it up on its server, " +
 			"or mark it with `x-warren: {backup: files}`")
 	case errors.Is(err, os.ErrNotExist) && p.purpose.GetBeforeRestore():
+		p.result.Absent = true
 		p.warn("it does not exist") // the restore is the remedy, and replaces nothing
 	case err != nil:
 		return fmt.Errorf("%w: restore the data, or mark the mount with `x-warren: {backup: none}`", err)

@@ -52,7 +52,9 @@ type StackBackup struct {
 	// The hostname of the manager whose own disk has the folder.
 	Manager string `protobuf:"bytes,13,opt,name=manager,proto3" json:"manager,omitempty"`
 	// It is the last backup of lost or replaced data, so the schedule's limits do not apply to it.
-	Kept          bool `protobuf:"varint,14,opt,name=kept,proto3" json:"kept,omitempty"`
+	Kept bool `protobuf:"varint,14,opt,name=kept,proto3" json:"kept,omitempty"`
+	// In a backup before a restore: the parts whose paths did not exist.
+	Absent        []*BackupPart `protobuf:"bytes,15,rep,name=absent,proto3" json:"absent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -183,6 +185,13 @@ func (x *StackBackup) GetKept() bool {
 		return x.Kept
 	}
 	return false
+}
+
+func (x *StackBackup) GetAbsent() []*BackupPart {
+	if x != nil {
+		return x.Absent
+	}
+	return nil
 }
 
 // The data of one volume or folder on one node, or the output of one backup command.
@@ -1674,7 +1683,7 @@ var File_warren_v1_backup_proto protoreflect.FileDescriptor
 
 const file_warren_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x16warren/v1/backup.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1bwarren/v1/backup_node.proto\x1a\x14warren/v1/copy.proto\x1a\x18warren/v1/schedule.proto\x1a\x15warren/v1/since.proto\x1a\x15warren/v1/stack.proto\x1a\x16warren/v1/volume.proto\"\x8b\x04\n" +
+	"\x16warren/v1/backup.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1bwarren/v1/backup_node.proto\x1a\x14warren/v1/copy.proto\x1a\x18warren/v1/schedule.proto\x1a\x15warren/v1/since.proto\x1a\x15warren/v1/stack.proto\x1a\x16warren/v1/volume.proto\"\xba\x04\n" +
 	"\vStackBackup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05stack\x18\x02 \x01(\tR\x05stack\x12*\n" +
@@ -1690,7 +1699,8 @@ const file_warren_v1_backup_proto_rawDesc = "" +
 	"\x05blobs\x18\v \x03(\v2!.warren.v1.StackBackup.BlobsEntryR\x05blobs\x12\x1a\n" +
 	"\blocation\x18\f \x01(\tR\blocation\x12\x18\n" +
 	"\amanager\x18\r \x01(\tR\amanager\x12\x12\n" +
-	"\x04kept\x18\x0e \x01(\bR\x04kept\x1a8\n" +
+	"\x04kept\x18\x0e \x01(\bR\x04kept\x12-\n" +
+	"\x06absent\x18\x0f \x03(\v2\x15.warren.v1.BackupPartR\x06absent\x1a8\n" +
 	"\n" +
 	"BlobsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -1892,50 +1902,51 @@ var file_warren_v1_backup_proto_depIdxs = []int32{
 	1,  // 1: warren.v1.StackBackup.parts:type_name -> warren.v1.BackupPart
 	24, // 2: warren.v1.StackBackup.pause:type_name -> google.protobuf.Duration
 	21, // 3: warren.v1.StackBackup.blobs:type_name -> warren.v1.StackBackup.BlobsEntry
-	25, // 4: warren.v1.BackupPart.volumes:type_name -> warren.v1.VolumeSpec
-	26, // 5: warren.v1.BackupPart.method:type_name -> warren.v1.BackupMethod
-	27, // 6: warren.v1.BackupSource.s3:type_name -> warren.v1.S3Settings
-	23, // 7: warren.v1.BackupChoice.at:type_name -> google.protobuf.Timestamp
-	2,  // 8: warren.v1.BackupChoice.from:type_name -> warren.v1.BackupSource
-	2,  // 9: warren.v1.TestBackupTargetRequest.target:type_name -> warren.v1.BackupSource
-	1,  // 10: warren.v1.DryRunStackBackupResponse.parts:type_name -> warren.v1.BackupPart
-	9,  // 11: warren.v1.BackUpStackResponse.progress:type_name -> warren.v1.BackupProgress
-	0,  // 12: warren.v1.BackUpStackResponse.backup:type_name -> warren.v1.StackBackup
-	2,  // 13: warren.v1.ListStackBackupsRequest.from:type_name -> warren.v1.BackupSource
-	0,  // 14: warren.v1.ListStackBackupsResponse.backups:type_name -> warren.v1.StackBackup
-	3,  // 15: warren.v1.RestoreStackRequest.backup:type_name -> warren.v1.BackupChoice
-	0,  // 16: warren.v1.RestoreStackResponse.backup:type_name -> warren.v1.StackBackup
-	1,  // 17: warren.v1.RestoreStackResponse.parts:type_name -> warren.v1.BackupPart
-	28, // 18: warren.v1.RestoreStackResponse.deploy:type_name -> warren.v1.DeployStackResponse
-	9,  // 19: warren.v1.RestoreStackResponse.progress:type_name -> warren.v1.BackupProgress
-	3,  // 20: warren.v1.CopyStackRequest.backup:type_name -> warren.v1.BackupChoice
-	29, // 21: warren.v1.CopyStackRequest.openings:type_name -> warren.v1.CopyOpenings
-	24, // 22: warren.v1.CopyStackRequest.expires:type_name -> google.protobuf.Duration
-	14, // 23: warren.v1.CopyStackResponse.restore:type_name -> warren.v1.RestoreStackResponse
-	3,  // 24: warren.v1.CopyFromBackupRequest.backup:type_name -> warren.v1.BackupChoice
-	0,  // 25: warren.v1.CopyFromBackupResponse.backup:type_name -> warren.v1.StackBackup
-	22, // 26: warren.v1.ReadBackupFolderResponse.files:type_name -> warren.v1.ReadBackupFolderResponse.FilesEntry
-	4,  // 27: warren.v1.BackupService.TestBackupTarget:input_type -> warren.v1.TestBackupTargetRequest
-	6,  // 28: warren.v1.BackupService.DryRunStackBackup:input_type -> warren.v1.DryRunStackBackupRequest
-	8,  // 29: warren.v1.BackupService.BackUpStack:input_type -> warren.v1.BackUpStackRequest
-	11, // 30: warren.v1.BackupService.ListStackBackups:input_type -> warren.v1.ListStackBackupsRequest
-	13, // 31: warren.v1.BackupService.RestoreStack:input_type -> warren.v1.RestoreStackRequest
-	15, // 32: warren.v1.BackupService.CopyStack:input_type -> warren.v1.CopyStackRequest
-	17, // 33: warren.v1.BackupService.CopyFromBackup:input_type -> warren.v1.CopyFromBackupRequest
-	19, // 34: warren.v1.BackupService.ReadBackupFolder:input_type -> warren.v1.ReadBackupFolderRequest
-	5,  // 35: warren.v1.BackupService.TestBackupTarget:output_type -> warren.v1.TestBackupTargetResponse
-	7,  // 36: warren.v1.BackupService.DryRunStackBackup:output_type -> warren.v1.DryRunStackBackupResponse
-	10, // 37: warren.v1.BackupService.BackUpStack:output_type -> warren.v1.BackUpStackResponse
-	12, // 38: warren.v1.BackupService.ListStackBackups:output_type -> warren.v1.ListStackBackupsResponse
-	14, // 39: warren.v1.BackupService.RestoreStack:output_type -> warren.v1.RestoreStackResponse
-	16, // 40: warren.v1.BackupService.CopyStack:output_type -> warren.v1.CopyStackResponse
-	18, // 41: warren.v1.BackupService.CopyFromBackup:output_type -> warren.v1.CopyFromBackupResponse
-	20, // 42: warren.v1.BackupService.ReadBackupFolder:output_type -> warren.v1.ReadBackupFolderResponse
-	35, // [35:43] is the sub-list for method output_type
-	27, // [27:35] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	1,  // 4: warren.v1.StackBackup.absent:type_name -> warren.v1.BackupPart
+	25, // 5: warren.v1.BackupPart.volumes:type_name -> warren.v1.VolumeSpec
+	26, // 6: warren.v1.BackupPart.method:type_name -> warren.v1.BackupMethod
+	27, // 7: warren.v1.BackupSource.s3:type_name -> warren.v1.S3Settings
+	23, // 8: warren.v1.BackupChoice.at:type_name -> google.protobuf.Timestamp
+	2,  // 9: warren.v1.BackupChoice.from:type_name -> warren.v1.BackupSource
+	2,  // 10: warren.v1.TestBackupTargetRequest.target:type_name -> warren.v1.BackupSource
+	1,  // 11: warren.v1.DryRunStackBackupResponse.parts:type_name -> warren.v1.BackupPart
+	9,  // 12: warren.v1.BackUpStackResponse.progress:type_name -> warren.v1.BackupProgress
+	0,  // 13: warren.v1.BackUpStackResponse.backup:type_name -> warren.v1.StackBackup
+	2,  // 14: warren.v1.ListStackBackupsRequest.from:type_name -> warren.v1.BackupSource
+	0,  // 15: warren.v1.ListStackBackupsResponse.backups:type_name -> warren.v1.StackBackup
+	3,  // 16: warren.v1.RestoreStackRequest.backup:type_name -> warren.v1.BackupChoice
+	0,  // 17: warren.v1.RestoreStackResponse.backup:type_name -> warren.v1.StackBackup
+	1,  // 18: warren.v1.RestoreStackResponse.parts:type_name -> warren.v1.BackupPart
+	28, // 19: warren.v1.RestoreStackResponse.deploy:type_name -> warren.v1.DeployStackResponse
+	9,  // 20: warren.v1.RestoreStackResponse.progress:type_name -> warren.v1.BackupProgress
+	3,  // 21: warren.v1.CopyStackRequest.backup:type_name -> warren.v1.BackupChoice
+	29, // 22: warren.v1.CopyStackRequest.openings:type_name -> warren.v1.CopyOpenings
+	24, // 23: warren.v1.CopyStackRequest.expires:type_name -> google.protobuf.Duration
+	14, // 24: warren.v1.CopyStackResponse.restore:type_name -> warren.v1.RestoreStackResponse
+	3,  // 25: warren.v1.CopyFromBackupRequest.backup:type_name -> warren.v1.BackupChoice
+	0,  // 26: warren.v1.CopyFromBackupResponse.backup:type_name -> warren.v1.StackBackup
+	22, // 27: warren.v1.ReadBackupFolderResponse.files:type_name -> warren.v1.ReadBackupFolderResponse.FilesEntry
+	4,  // 28: warren.v1.BackupService.TestBackupTarget:input_type -> warren.v1.TestBackupTargetRequest
+	6,  // 29: warren.v1.BackupService.DryRunStackBackup:input_type -> warren.v1.DryRunStackBackupRequest
+	8,  // 30: warren.v1.BackupService.BackUpStack:input_type -> warren.v1.BackUpStackRequest
+	11, // 31: warren.v1.BackupService.ListStackBackups:input_type -> warren.v1.ListStackBackupsRequest
+	13, // 32: warren.v1.BackupService.RestoreStack:input_type -> warren.v1.RestoreStackRequest
+	15, // 33: warren.v1.BackupService.CopyStack:input_type -> warren.v1.CopyStackRequest
+	17, // 34: warren.v1.BackupService.CopyFromBackup:input_type -> warren.v1.CopyFromBackupRequest
+	19, // 35: warren.v1.BackupService.ReadBackupFolder:input_type -> warren.v1.ReadBackupFolderRequest
+	5,  // 36: warren.v1.BackupService.TestBackupTarget:output_type -> warren.v1.TestBackupTargetResponse
+	7,  // 37: warren.v1.BackupService.DryRunStackBackup:output_type -> warren.v1.DryRunStackBackupResponse
+	10, // 38: warren.v1.BackupService.BackUpStack:output_type -> warren.v1.BackUpStackResponse
+	12, // 39: warren.v1.BackupService.ListStackBackups:output_type -> warren.v1.ListStackBackupsResponse
+	14, // 40: warren.v1.BackupService.RestoreStack:output_type -> warren.v1.RestoreStackResponse
+	16, // 41: warren.v1.BackupService.CopyStack:output_type -> warren.v1.CopyStackResponse
+	18, // 42: warren.v1.BackupService.CopyFromBackup:output_type -> warren.v1.CopyFromBackupResponse
+	20, // 43: warren.v1.BackupService.ReadBackupFolder:output_type -> warren.v1.ReadBackupFolderResponse
+	36, // [36:44] is the sub-list for method output_type
+	28, // [28:36] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_backup_proto_init() }

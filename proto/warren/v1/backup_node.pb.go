@@ -558,9 +558,11 @@ type NodeBackupResult struct {
 	NeededBytes int64                  `protobuf:"varint,5,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
 	FreeBytes   int64                  `protobuf:"varint,6,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	// Why the part is left out, or what it lacks, as text.
-	Warning       string `protobuf:"bytes,7,opt,name=warning,proto3" json:"warning,omitempty"`
-	Unwritten     bool   `protobuf:"varint,8,opt,name=unwritten,proto3" json:"unwritten,omitempty"`
-	File          bool   `protobuf:"varint,9,opt,name=file,proto3" json:"file,omitempty"`
+	Warning   string `protobuf:"bytes,7,opt,name=warning,proto3" json:"warning,omitempty"`
+	Unwritten bool   `protobuf:"varint,8,opt,name=unwritten,proto3" json:"unwritten,omitempty"`
+	File      bool   `protobuf:"varint,9,opt,name=file,proto3" json:"file,omitempty"`
+	// The part is left out, because its path does not exist.
+	Absent        bool `protobuf:"varint,10,opt,name=absent,proto3" json:"absent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -654,6 +656,13 @@ func (x *NodeBackupResult) GetUnwritten() bool {
 func (x *NodeBackupResult) GetFile() bool {
 	if x != nil {
 		return x.File
+	}
+	return false
+}
+
+func (x *NodeBackupResult) GetAbsent() bool {
+	if x != nil {
+		return x.Absent
 	}
 	return false
 }
@@ -917,7 +926,7 @@ const file_warren_v1_backup_node_proto_rawDesc = "" +
 	"\x04done\x18\x04 \x01(\bR\x04done\x125\n" +
 	"\aresults\x18\x05 \x03(\v2\x1b.warren.v1.NodeBackupResultR\aresults\x12/\n" +
 	"\x05pause\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x05pause\x12\x14\n" +
-	"\x05final\x18\a \x01(\bR\x05final\"\xad\x02\n" +
+	"\x05final\x18\a \x01(\bR\x05final\"\xc5\x02\n" +
 	"\x10NodeBackupResult\x12/\n" +
 	"\x06method\x18\x01 \x01(\x0e2\x17.warren.v1.BackupMethodR\x06method\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x1d\n" +
@@ -930,7 +939,9 @@ const file_warren_v1_backup_node_proto_rawDesc = "" +
 	"free_bytes\x18\x06 \x01(\x03R\tfreeBytes\x12\x18\n" +
 	"\awarning\x18\a \x01(\tR\awarning\x12\x1c\n" +
 	"\tunwritten\x18\b \x01(\bR\tunwritten\x12\x12\n" +
-	"\x04file\x18\t \x01(\bR\x04file\"\xaa\x02\n" +
+	"\x04file\x18\t \x01(\bR\x04file\x12\x16\n" +
+	"\x06absent\x18\n" +
+	" \x01(\bR\x06absent\"\xaa\x02\n" +
 	"\x13StageRestorePurpose\x12\x1d\n" +
 	"\n" +
 	"restore_id\x18\x01 \x01(\tR\trestoreId\x12'\n" +

@@ -96,6 +96,11 @@ func (a *attempt) save(ctx context.Context) error {
 			return err
 		}
 		a.warnings = append(a.warnings, warnings...)
+		for i, result := range n.last.GetResults() {
+			if result.GetAbsent() {
+				b.Absent = append(b.Absent, n.parts[i].BackupPart)
+			}
+		}
 	}
 	for _, p := range a.parts {
 		if !isSkipped(p) {

@@ -12,6 +12,8 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/stackcopy"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/trust/caller"
+	"github.com/cuemby/warren/internal/trust/pki"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -41,6 +43,14 @@ func (h *Handler) Copy(
 
 // translate rewrites the backup for the copy.
 func (r *restore) translate(ctx context.Context, s state.Snapshot, c *statev1.StackContent) error {
+	for _, part := range r.backup.Record.GetParts() {
+		for _, v := range part.GetVolumes() {
+			if pki.IsStackUser(caller.From(ctx).Role) && !requests.InStack(v, r.copy.GetOriginal()) {
+				return refusal.Errorf(refusal.Forbidden, "volume %s is external, and a copy would have its data: "+
+					"add --no-data, or ask an operator of the whole cluster", v.GetName())
+			}
+		}
+	}
 	if err := r.copy.Translate(c, r.backup.Record); err != nil {
 		return err
 	}

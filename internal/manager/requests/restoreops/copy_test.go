@@ -20,6 +20,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests/restoreops"
 	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -183,4 +184,18 @@ func TestServicesCannotCrossBorderOfCopy(t *testing.T) {
 	if err := update("staging_db", func(s *warrenv1.ServiceSpec) { s.GetReplicated().Replicas = 0 }); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestStackOperatorCannotCopyExternalData(t *testing.T) {
+	c, own := deployed(t, shop("1"), "a")
+	c.deploy(shop("1", mounts("external")))
+	external := c.backUp()
+	c.user = caller.Caller{Role: warrenv1.Role_ROLE_STACK_OPERATOR, Name: "dev"}
+	c.write(func(_ state.Snapshot, t *state.Transaction) {
+		t.Create(&warrenv1.User{Meta: &warrenv1.Meta{Id: "dev"}, Role: c.user.Role, Stacks: []string{"shop"}})
+	})
+	_, err := c.copyTo(external, &warrenv1.CopyStackRequest{Copy: "staging"})
+	contains(t, err, "volume external is external")
+	c.wantNoCopy()
+	c.mustCopy(own, &warrenv1.CopyStackRequest{Copy: "staging"})
 }

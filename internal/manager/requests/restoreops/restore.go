@@ -206,8 +206,9 @@ func (r *restore) backUp(ctx context.Context) (string, error) {
 	}, func(p *warrenv1.BackupProgress) {
 		r.report(&warrenv1.BackupProgress{Activity: "backing up the present data", DoneBytes: p.GetDoneBytes(), TotalBytes: p.GetTotalBytes()})
 	})
+	covered := slices.Concat(undo.GetParts(), undo.GetAbsent())
 	for _, to := range r.targets {
-		saved := slices.ContainsFunc(undo.GetParts(), func(p *warrenv1.BackupPart) bool { return to.isIn(s, p) })
+		saved := slices.ContainsFunc(covered, func(p *warrenv1.BackupPart) bool { return to.isIn(s, p) })
 		if err == nil && to.replaces && !saved {
 			err = fmt.Errorf("it lacks %s%s", to, texts.WithPrefix(": ", strings.Join(undo.GetWarnings(), "; ")))
 		}
@@ -215,6 +216,9 @@ func (r *restore) backUp(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", refusal.NotPossible("nothing was restored, because the backup of the present data has failed: %v; "+
 			"to restore without this backup, add --no-backup", err)
+	}
+	if len(undo.GetParts()) == 0 && len(undo.GetAbsent()) > 0 && !r.deploys() {
+		return "", nil // there is nothing to return to
 	}
 	return undo.GetId(), nil
 }
