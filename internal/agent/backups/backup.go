@@ -96,7 +96,8 @@ func (s *Server) BackUp(ctx context.Context, purpose *warrenv1.BackUpPurpose, st
 	return errors.New(strings.ToValidUTF8(err.Error(), "\uFFFD")) // the text may contain names of files
 }
 
-// withLeases calls serve with leases for the mirrored volumes of some parts.
+// withLeases acquires a lease for each mirrored volume in `parts`, and calls serve while it holds
+// all these leases.
 func (b *backup) withLeases(ctx context.Context, parts []*part) error {
 	i := slices.IndexFunc(parts, (*part).mirrored)
 	if i < 0 {

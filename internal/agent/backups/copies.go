@@ -90,7 +90,7 @@ func (c *Copies) expiry(name string) time.Time {
 	return time.Time{}
 }
 
-// expire has a locked copy deleted after its release.
+// expire marks a locked copy as expired, so that Run deletes the copy after its release.
 func (c *Copies) expire(name string) { _ = os.Remove(filepath.Join(c.dir, name, expiryFile)) }
 
 // Recheck must be called after the deletion of a volume. It does not block.

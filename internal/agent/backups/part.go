@@ -95,7 +95,8 @@ func (p *part) open(ctx context.Context) (err error) {
 	if p.result.Method = methodCopy; p.mirrored() {
 		return nil
 	}
-	// Only an attempt finds all obstacles, such as a swap file in the same subvolume.
+	// Create a trial snapshot. No other check finds everything that prevents snapshots, such as a
+	// swap file in the same subvolume.
 	if _, remove, err := p.Volumes.Snapshot(p.path); err == nil {
 		p.result.Method = methodSnapshot
 		return remove()
@@ -124,8 +125,9 @@ func (p *part) plan(context.Context) error {
 	return err
 }
 
-// lockCopy reserves the local copy, if the part uses one. Stopped data needs none. But if the last
-// backup has read a copy, restic recognizes unchanged files only there.
+// lockCopy locks the local copy, if the part uses one. If the tasks are stopped, the part needs no
+// copy, but still uses an existing one that is not locked: if the last backup has read the copy,
+// restic recognizes unchanged files only in the copy.
 func (p *part) lockCopy(ctx context.Context) (err error) {
 	copied := filepath.Join(p.copyDir(), localcopy.DataName)
 	_, missing := os.Lstat(copied)
@@ -191,7 +193,9 @@ func (p *part) updateCopy(request localcopy.Request) error {
 	return finalError{fmt.Errorf("the node has no room for a local copy in %s (%w): free some space, %s", p.Copies.dir, err, otherWays)}
 }
 
-// disturbed handles a change during the pause. Only a node's own folders may have other writers than tasks.
+// disturbed handles a file that has changed while the tasks were frozen. In a path of the node,
+// other processes than tasks may write, so the backup only gets a warning. In any other volume, the
+// change is an error.
 func (p *part) disturbed(path string) error {
 	problem := fmt.Sprintf("%q has changed during the pause, so the files may not be of the same moment", path)
 	if id := p.volumeID(); id == "" || p.Volumes.NodePath(id) != "" {

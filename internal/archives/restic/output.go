@@ -60,7 +60,8 @@ func (o *Output) read(line []byte) {
 	defer o.mu.Unlock()
 	if json.Unmarshal(line, &m) != nil {
 		o.text = cmp.Or(printable(string(line)), o.text)
-		// A very long path must not hide that a file is missing.
+		// An error about a very long path is truncated at maxLine, and is then invalid JSON. It
+		// must still count as an error, because a file is missing.
 		if !bytes.HasPrefix(line, []byte(`{"message_type":"error"`)) {
 			return
 		}

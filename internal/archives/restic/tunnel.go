@@ -14,8 +14,9 @@ import (
 
 const (
 	frameBytes = 256 << 10
-	// windowBytes is how much of a body may be on its way. The connection has room for the windows of all
-	// requests, so a slow request delays no other. One restic makes five at a time.
+	// windowBytes is the HTTP/2 flow-control window of one request. The window of the connection is
+	// the sum for all requests, so a slow request does not block the others. One restic process
+	// sends five requests at a time.
 	windowBytes = 2 << 20
 	maxRequests = 16
 )

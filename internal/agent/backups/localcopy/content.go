@@ -41,7 +41,8 @@ func (p *pass) copyContent(ctx context.Context, source, target int, from, to *fi
 			return false, err
 		}
 	}
-	// A reflink first writes the file to the disk. Comparing one chunk is faster.
+	// Prefer a reflink, except for small files during the pause. A reflink first flushes the file
+	// to the disk, which takes longer than comparing one chunk.
 	if (from.Size > chunkBytes || !p.frozen) && unix.IoctlFileClone(int(out.Fd()), int(in.Fd())) == nil {
 		return settled, p.spend(blockBytes)
 	}

@@ -49,8 +49,9 @@ func digest(text string, numbers ...uint64) uint64 {
 
 const indexName = "index"
 
-// indexHead returns the beginning of a valid index file. It names the machine's boot: no backup waits
-// until the copy is on the disk, so after a reboot all contents must be compared.
+// indexHead returns the header of a valid index file. The header contains the boot id, so a reboot
+// invalidates the index, and all contents are compared again. This is necessary because backups do
+// not flush the copy to the disk.
 func (j Job) indexHead() ([]byte, error) {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	return fmt.Appendf(boot, "%q\n", j.Skip), err
@@ -82,15 +83,16 @@ func (j Job) saveIndex(x index) error {
 	return os.WriteFile(filepath.Join(j.Dir, indexName), b, 0o600)
 }
 
-// tick is more than a step of the clock from which the kernel takes the times of files.
+// tick is longer than the resolution of the clock that the kernel uses for file timestamps.
 const tick = 20 * time.Millisecond
 
-// writeTime is how long a write may be on its way. The kernel sets a file's times when a write
-// begins, and ext4 has no call that only waits for asynchronous writes with O_DIRECT. This is the
-// kernel's default timeout for requests to a disk. Tests change it.
+// writeTime is how long a write may be in flight. The kernel sets a file's timestamps when a write
+// begins, so the content can still change afterwards. ext4 has no system call that only waits for
+// asynchronous writes with O_DIRECT. The value is the kernel's default timeout for disk requests.
+// Tests change it.
 var writeTime = 30 * time.Second
 
-// age returns how long before a moment the file has changed, at least.
+// age returns a lower bound for the time between the file's last change and `at`.
 func (f *file) age(at time.Time) time.Duration {
 	age := at.Sub(time.Unix(f.Ctim.Unix()))
 	if f.Ctim.Nsec == 0 { // the file system may round to two seconds
@@ -116,7 +118,8 @@ func (f *file) settle(open *os.File) bool {
 		return false
 	}
 	if !hasWriter(open) {
-		// An overlay does not count the mappings of closed files as writers.
+		// On overlayfs, hasWriter misses a writable mapping whose file descriptor was closed. So
+		// flush the file there in any case.
 		return disk.Type != unix.OVERLAYFS_SUPER_MAGIC || unix.Fdatasync(int(open.Fd())) == nil
 	}
 	return !f.changedWithin(writeTime) && unix.Fdatasync(int(open.Fd())) == nil

@@ -12,8 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// beginLive records which files are mapped for writing. Their times need not change with their
-// content. The first write to a later mapping does set the times.
+// beginLive records which files have a shared, writable memory mapping. A write through such a
+// mapping may leave the file's timestamps unchanged. Mappings that are created later need no
+// record, because their first write does update the timestamps.
 func (w *worker) beginLive() error {
 	w.began, w.mapped = time.Now(), map[uint64]bool{}
 	processes, err := filepath.Glob("/proc/[0-9]*/maps")

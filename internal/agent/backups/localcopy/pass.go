@@ -118,8 +118,9 @@ func (p *pass) noticeWriter(f *file) {
 	}
 }
 
-// ownership is in the index if all hard links of `to` are copies of `from`. Without this entry, a
-// write to `to` could damage the copy of another file.
+// ownership returns a key for the index. The index contains the key if all hard links of `to` are
+// copies of `from`. Otherwise `to` may share its inode with the copy of another file, and a write
+// to `to` would damage that copy.
 func ownership(from, to *file) uint64 { return digest("", from.Dev, from.Ino, to.Ino) }
 
 // refresh compares a file with its copy, and removes the differences. It reports whether they stay

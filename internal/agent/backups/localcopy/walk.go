@@ -40,8 +40,9 @@ func (f *file) stat() error {
 // errVanished means that a file was deleted or replaced during a walk.
 var errVanished = errors.New("the file has vanished")
 
-// pin returns a descriptor for pathOf, which the caller must close. O_PATH has no effect on a device
-// or a pipe that a task has just put in the file's place.
+// pin opens the file with O_PATH, and returns a descriptor for use with pathOf. The caller must
+// close it. A task may just have replaced the file by a device or a pipe; with O_PATH, opening
+// those has no side effects.
 func (f *file) pin() (int, error) {
 	if f.name == "" {
 		return unix.Dup(f.dir)
@@ -80,7 +81,8 @@ func (j Job) eachName(listed, dir int, at string, visit func(name string, f *fil
 	defer list.Close()
 	for {
 		names, err := list.Readdirnames(1024)
-		// These calls take most of a pause, in which the tasks need no processors.
+		// Stat the files in parallel. These calls take most of the pause, and the frozen tasks need
+		// no CPU during that time.
 		files, errs := make([]*file, len(names)), make([]error, len(names))
 		threads := min(1+len(names)/32, runtime.GOMAXPROCS(0), 8)
 		share := func(thread int) {

@@ -30,7 +30,9 @@ func (r *Runner) Connect(ctx context.Context, s Stream) *Link {
 	l.ctx, l.cancel = context.WithCancelCause(ctx)
 	tunnel := restic.NewTunnel(func(data []byte) error { return l.Report(&warrenv1.BackupReport{Data: data}) })
 	context.AfterFunc(l.ctx, tunnel.Close)
-	// The leader sends no data before the connection has begun, and serves none for a plan.
+	// Open the HTTP/2 connection on first use, because the leader serves no repositories for a dry
+	// run. Deliver cannot block in the meantime: the leader sends no data before the agent has
+	// opened the connection.
 	l.proxy = sync.OnceValues(func() (http.Handler, error) { return tunnel.Proxy(l.ctx) })
 	go func() { l.cancel(l.receive(tunnel)) }()
 	return l

@@ -129,9 +129,10 @@ func (l *Link) run(ctx context.Context, fail context.CancelCauseFunc, job Job, o
 	return nil
 }
 
-// sees reports whether the process at the other end of a connection has this file as Data. systemd
-// follows symbolic links, and a task may have put one into the path. Without a repository, restic does
-// nothing with the wrong files.
+// sees reports whether the process at the other end of conn has `source` mounted at Data. systemd
+// follows symbolic links when it mounts, and a task may have put such a link into the path. The
+// caller then closes the connection: without access to a repository, restic does nothing with the
+// wrong files.
 func sees(conn net.Conn, source *os.File) bool {
 	raw, err := conn.(*net.UnixConn).SyscallConn()
 	if err != nil {
@@ -152,8 +153,9 @@ func (r *run) address(name string) *net.UnixAddr {
 	return &net.UnixAddr{Net: "unix", Name: nodefolder.PathIn(r.dir, name)}
 }
 
-// accept creates the socket of a standard stream, and calls `use` when systemd has connected. Unlike a
-// FIFO, a socket without an agent does not block systemd. Call `end` after the unit has ended.
+// accept creates the socket for restic's stdin, stdout or stderr, and calls `use` when systemd has
+// connected. If the agent has exited, opening a FIFO would block systemd, but connecting to a
+// socket does not. Call `end` after the unit has ended.
 func (r *run) accept(name string, use func(*net.UnixConn)) (end func()) {
 	listener, err := net.ListenUnix("unix", r.address(name))
 	if err != nil {
@@ -170,7 +172,9 @@ func (r *run) accept(name string, use func(*net.UnixConn)) (end func()) {
 		use(conn)
 	})
 	return func() {
-		// Closing the listener could drop output that waits. An empty connection queues up behind it.
+		// Unblock AcceptUnix with an empty connection. Closing the listener could drop a connection
+		// from systemd that is still in the backlog, and with it restic's output. The empty
+		// connection is queued after that one.
 		if empty, err := net.DialUnix("unix", nil, r.address(name)); err == nil {
 			empty.Close()
 		} else {

@@ -77,13 +77,15 @@ func arguments(dir, binary, cache string, job Job) []string {
 	_ = unix.Sysinfo(&machine) // fails only for a wrong pointer
 	memory := max(machine.Totalram*uint64(machine.Unit)/4, minMemory)
 	properties := []string{
-		// Weights count only between siblings, and the tasks are not in system.slice.
+		// cgroup weights apply only between siblings. The tasks are not in system.slice, so the
+		// unit must be in the root slice to get a lower priority than the tasks.
 		"Slice=-.slice", "CPUWeight=20", "IOWeight=20", "Nice=10", "IOSchedulingClass=best-effort", "IOSchedulingPriority=7",
 		fmt.Sprint("MemoryMax=", memory), "MemorySwapMax=0", "OOMScoreAdjust=1000", "LimitCORE=0",
 		// restic prints its progress and each failed request. So SIGPIPE ends it when the agent is gone.
 		"StandardOutput=file:" + dir + "/stdout", "StandardError=file:" + dir + "/stderr", "IgnoreSIGPIPE=no",
 		"KillSignal=SIGKILL", "TimeoutStopSec=2",
-		// The links in /proc would lead out of this root. Settings such as ProtectProc= bring it back.
+		// Do not mount /proc: its links would let restic leave this root directory. Settings such
+		// as ProtectProc= would make systemd mount /proc after all.
 		"RootDirectory=" + dir + "/root", "ReadOnlyPaths=+/", "MountAPIVFS=no",
 		"BindReadOnlyPaths=" + binary + ":/restic", "BindPaths=" + cache + ":/cache",
 		"PrivateNetwork=yes", "RestrictAddressFamilies=AF_UNIX", "RestrictNamespaces=yes", "NoNewPrivileges=yes",
@@ -126,7 +128,8 @@ func arguments(dir, binary, cache string, job Job) []string {
 	for _, variable := range env {
 		args = append(args, "--setenv="+variable)
 	}
-	// The leader answers only when a slow target has a file, and detects stalls itself.
+	// The leader answers an upload only after the target has stored the file, which can take long.
+	// The leader also detects stalled transfers, so restic needs no short timeout.
 	args = append(args, "--", "/restic", "--json", "--stuck-request-timeout=24h")
 	for _, arg := range job.Args {
 		args = append(args, strings.ReplaceAll(arg, "$", "$$"))

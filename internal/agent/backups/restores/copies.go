@@ -13,7 +13,8 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// checkKeptFree returns an error if the copy of a stack takes the room that its original needs.
+// checkKeptFree returns an error if the disk has less than KeepFreeBytes free. The copy of a stack
+// must leave this space for backups and restores of the original stack.
 func (t *target) checkKeptFree(p *warrenv1.StageRestorePurpose) error {
 	var disk unix.Statfs_t
 	if p.GetKeepFreeBytes() > 0 && unix.Statfs(t.Dir, &disk) == nil && int64(disk.Bavail)*disk.Bsize < p.GetKeepFreeBytes() {
@@ -23,7 +24,8 @@ func (t *target) checkKeptFree(p *warrenv1.StageRestorePurpose) error {
 	return nil
 }
 
-// wrapFile moves a single file of a node into a folder, because the copy of a stack keeps it in a volume.
+// wrapFile moves the staged data into a new folder if the data is a single file. The copy of a
+// stack stores a bind-mounted file in a volume, and a volume must be a folder.
 func (t *target) wrapFile(folder *warrenv1.VolumeFolder) error {
 	data, aside := filepath.Join(t.Files(), resticunit.Data), filepath.Join(t.Files(), "file")
 	if info, _ := os.Lstat(data); !folder.GetFile() || t.AtNodePath || info == nil || !info.Mode().IsRegular() {

@@ -19,7 +19,10 @@ import (
 const (
 	// releaseTimeout limits the wait for programs that still use the data.
 	releaseTimeout = 30 * time.Second
-	// A backup of the same data shows that a restore was abandoned, unless two stacks share the data.
+	// Sweep deletes staged files after keepStaged, or already after keepDespiteBackup if a backup
+	// of the same data starts. Such a backup usually means that the restore was abandoned. But the
+	// backup may belong to another stack that shares the data, so the files are not deleted at
+	// once.
 	keepDespiteBackup = time.Hour
 	keepStaged        = 7 * 24 * time.Hour
 )
@@ -73,7 +76,8 @@ func (t *target) do(ctx context.Context, step volumes.StagingStep) error {
 	return t.Do(ctx, step)
 }
 
-// use completes the paths of a target, and calls a function while they are valid.
+// use sets the paths in t.Staging, and calls f. The paths of a mirrored volume are valid only under
+// a lease, which is held until f returns.
 func (s *Server) use(ctx context.Context, t *target, data *warrenv1.NodeData, f func(context.Context) error) (err error) {
 	if t.mirrors != nil {
 		return t.mirrors.Use(ctx, t.VolumeID, func(ctx context.Context, dir string) error {
@@ -125,7 +129,9 @@ func (s *Server) Stage(ctx context.Context, p *warrenv1.StageRestorePurpose, str
 	return err
 }
 
-// download checks the room while restic writes, because a snapshot does not say which files are sparse.
+// download restores the snapshot into the staging folder. It checks the free space while restic
+// writes. The required space is unknown in advance, because a snapshot does not record which files
+// are sparse.
 func (t *target) download(ctx context.Context, link *resticunit.Link, p *warrenv1.StageRestorePurpose) error {
 	from := p.GetRepository()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -137,7 +143,8 @@ func (t *target) download(ctx context.Context, link *resticunit.Link, p *warrenv
 	full := fmt.Errorf("there is no room for the restored files beside the present ones: %s", remedy)
 	_, err := link.Run(ctx, resticunit.Job{
 		Repository: from, Source: t.Files(), Writable: true, Mirrored: t.mirrors != nil,
-		// A node with SELinux refuses to remove the label of a file that comes from a node without it.
+		// If a file was saved on a node without SELinux, restic would try to remove the SELinux
+		// label from the restored file. A node with SELinux refuses that.
 		Args: []string{"restore", "--no-lock", "--sparse", "--exclude-xattr=security.selinux", "--target", resticunit.Data, "--", from.GetSnapshot()},
 		Progress: func(done, total int64) {
 			if err := t.checkKeptFree(p); err != nil {
@@ -214,7 +221,8 @@ func (s *Server) exchange(ctx context.Context, t *target, data *warrenv1.NodeDat
 	return s.Volumes.FinishStaging(ctx, t.Staging, data.GetVolume())
 }
 
-// Sweep deletes what earlier restores have left, in the background. The backup, which begins now, is optional.
+// Sweep deletes the leftover files of earlier restores, in the background. `backup` is the backup
+// that is starting, or nil.
 func (s *Server) Sweep(ctx context.Context, backup *warrenv1.BackUpPurpose) {
 	if backup.GetBeforeRestore() {
 		return

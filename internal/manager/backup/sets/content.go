@@ -35,8 +35,9 @@ func (w *Writer) PutContent(ctx context.Context, data []byte) (string, error) {
 	})
 }
 
-// PutBlob stores what `write` writes, unless the set has a file with this digest. It returns the value
-// for StackBackup.blobs. This name depends on the key, so that it confirms no guess of a secret.
+// PutBlob stores the output of `write`, unless the set already has a file with this digest. It
+// returns the file's name for StackBackup.blobs. The name is an HMAC of the digest with the set's
+// key: a plain digest would let anyone who can list the target verify a guessed secret.
 func (w *Writer) PutBlob(ctx context.Context, digest string, write func(io.Writer) error) (string, error) {
 	name := w.key.derive(contentDir, digest)
 	path := w.path(contentDir, name+suffix)
@@ -110,8 +111,9 @@ type readCloser struct {
 
 var errDamaged = errors.New("the data is incomplete or damaged")
 
-// verified is a reader that ends with io.EOF only if the data has a digest. Its other errors wrap only
-// errDamaged, because io.ReadFull's callers would take io.ErrUnexpectedEOF for the end of the data.
+// verified is a reader that returns io.EOF only if the data matches the expected digest. Its other
+// errors wrap errDamaged, but not their cause, because callers of io.ReadFull would mistake
+// io.ErrUnexpectedEOF for the end of the data.
 type verified struct {
 	from   io.Reader
 	sum    hash.Hash

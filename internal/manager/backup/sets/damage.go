@@ -38,7 +38,7 @@ func (w *Writer) checkFiles(ctx context.Context, name string) error {
 			lost = append(lost, path)
 		}
 	}
-	// The lists of some servers lack new files.
+	// Some servers omit new files from their listings, so open each file to confirm the loss.
 	if !slices.ContainsFunc(lost, func(path string) bool { return !w.isUnchanged(ctx, path) }) {
 		return nil
 	}

@@ -31,7 +31,8 @@ const (
 	keyCacheTime = 25 * time.Hour
 )
 
-// keyID contains the whole encrypted file, so nothing in memory is used for a set that was replaced.
+// keyID identifies a key in the cache. It contains the whole encrypted key file, so that the cached
+// data of a set is not used for a new set with the same name.
 type keyID struct{ set, file, passphrase string }
 
 // key is the decrypted key of a set, with what is known about the set's immutable files.
@@ -140,7 +141,8 @@ func (s *set) createKey(ctx context.Context) error {
 	if err := cmp.Or(err, s.store.o.Leading(ctx)); err != nil {
 		return err
 	}
-	// Existing files belong to another key, so loadKey must find that one, or fail.
+	// Write the new key only if the set has no data. Existing files were encrypted with another
+	// key, so loadKey must then find that key, or fail.
 	if !slices.ContainsFunc(files, func(f targets.File) bool { return f.Size > 0 }) {
 		if err := s.tree.Create(ctx, s.path(keyFile), file); err != nil {
 			return err

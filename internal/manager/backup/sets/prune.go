@@ -14,7 +14,7 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// pruner deletes what no record names. It can be interrupted at any moment.
+// pruner deletes the data that no backup record refers to. It can be interrupted at any moment.
 type pruner struct {
 	*Writer
 	leadership context.Context
@@ -121,8 +121,8 @@ func (p pruner) runRestic(ctx context.Context, access *warrenv1.RepositoryAccess
 	return h.run(ctx, nil, args...)
 }
 
-// removeRepository deletes a repository in such an order that a backup can use what an interruption
-// leaves.
+// removeRepository deletes a repository. The order of the deletions ensures that a later backup can
+// still use the repository if the prune is interrupted.
 func (p pruner) removeRepository(ctx context.Context, top string) error {
 	for _, entry := range []string{snapshotsDir, indexDir, dataDir, configFile, keysDir} {
 		if err := p.sweep(ctx, top, func(name string) bool { return strings.HasPrefix(name+"/", top+"/"+entry+"/") }); err != nil {

@@ -46,7 +46,8 @@ func (s *Store) List(ctx context.Context, req *warrenv1.ListStackBackupsRequest)
 type Backup struct {
 	*set
 	Record *warrenv1.StackBackup
-	// Warnings say what could not be read, so that a better backup may exist.
+	// Warnings lists the targets and files that could not be read. They may contain a backup that
+	// matches the user's choice better.
 	Warnings []string
 	// Source is the target that contains the backup's set, with the values of its secrets.
 	Source  *warrenv1.BackupSource
@@ -80,8 +81,9 @@ func (s *Store) chooseIn(ctx context.Context, stack string, choice *warrenv1.Bac
 	return b, nil
 }
 
-// Verify returns an error if a new cluster could not open the backup with the schedule's passphrase. This
-// cluster also knows earlier passphrases, and has the records in memory.
+// Verify returns an error if a new cluster could not open the backup with the schedule's
+// passphrase. A successful Choose does not prove this, because Choose also tries earlier
+// passphrases and uses cached records.
 func (b *Backup) Verify(ctx context.Context) error {
 	if b.key.passphrase != b.source.passphrases[0] {
 		return fmt.Errorf("the passphrase is wrong for the backups of schedule %s: give it the earlier one again", b.Record.GetSchedule())
@@ -170,7 +172,8 @@ func (s *search) choose(choice *warrenv1.BackupChoice, now time.Time) (found, er
 		texts.Time(regular[len(regular)-1].GetAt().AsTime()), texts.Time(regular[0].GetAt().AsTime()), unread)
 }
 
-// missing returns the id of a backup in a period that a schedule remembers, but that was not found.
+// missing returns the id of a backup that a schedule has made between `after` and `until`, but that
+// the search has not found. It returns "" if there is none.
 func (s *search) missing(after, until time.Time) string {
 	for schedule := range s.store.o.Store.Snapshot().Schedules() {
 		for _, run := range schedule.GetRuns() {

@@ -73,7 +73,8 @@ func (h *server) answer(w http.ResponseWriter, r *http.Request) error {
 	if kind == dataDir && id != "" {
 		file = h.path(repositoriesDir, repository, dataDir, id[:2], id)
 	}
-	// The other key stays hidden, because its file would let a node try to guess the passphrase.
+	// A repository has two keys: one for nodes, and one for the user's passphrase. Serve only the
+	// first. With the file of the second, a node could try to guess the passphrase offline.
 	key, reads := h.repositories[at].GetKeyId(), r.Method == http.MethodGet || r.Method == http.MethodHead
 	switch {
 	case reads && (rest == configFile || kind == keysDir && id == key):

@@ -12,12 +12,14 @@ import (
 const (
 	// clockSkew is how far the clock of an earlier leader may have been ahead.
 	clockSkew = time.Minute
-	// keptLosses is how many of the latest losses of a volume, and how many restores, keep a backup.
+	// keptLosses is the number of recent data losses, for each volume, whose last backup is always
+	// kept. The same number applies to the backups that restores make. See lastOfLostData.
 	keptLosses = 10
 	monthOnly  = "2006-01"
 )
 
-// isFuture reports whether a wrong clock has dated a backup. Such a backup is kept, and displaces none.
+// isFuture reports whether a backup is dated in the future, which means that a clock was wrong.
+// Such a backup is kept, and does not count toward the retention limits.
 func isFuture(b *warrenv1.StackBackup, now time.Time) bool {
 	return b.GetAt().AsTime().After(now.Add(clockSkew))
 }
@@ -43,9 +45,11 @@ func outdated(records []*warrenv1.StackBackup, policy *warrenv1.ScheduledStackBa
 	return old
 }
 
-// lastOfLostData returns the ids of the backups that restores have made, and of the last backup of each
-// piece of data that the stack no longer has. Some users replace a volume every night, so of all but
-// the latest keptLosses, only the first one in each month counts.
+// lastOfLostData returns the ids of the backups that are exempt from the retention limits: those
+// that restores have made, and the last backup of any data that the stack no longer has. Some users
+// replace a volume every night, which would keep every backup. So for each volume, and for
+// restores, it returns the newest keptLosses backups, and of the older ones only the first in each
+// month.
 func lastOfLostData(records []*warrenv1.StackBackup, now time.Time) map[string]bool {
 	losses := map[string][]*warrenv1.StackBackup{} // by repository, or "" for restores; newest first
 	seen, superseded := map[string]bool{}, false

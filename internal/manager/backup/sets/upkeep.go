@@ -90,8 +90,8 @@ func (w *Writer) Close() {
 		u.dueAt = time.Now().Add(pruneInterval)
 	}
 	due := time.Now().After(u.dueAt) || 4*u.forgotten >= len(w.records)
-	// After a failed backup, the next one can use what was uploaded. But on a full disk, no backup
-	// succeeds before a prune.
+	// Do not prune after a failed backup, because the next backup can reuse the uploaded data. The
+	// exception is a full disk, on which no backup can succeed until a prune has freed space.
 	due = due && w.committed != "" || w.full.Load()
 	if !due || u.writers+s.readers[stackOf(w.name)] > 0 || s.leadership == nil || w.source.temporary {
 		w.tree.Close()

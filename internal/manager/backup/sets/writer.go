@@ -143,7 +143,8 @@ func (w *Writer) Commit(ctx context.Context, b *warrenv1.StackBackup) (note stri
 	if errors.Is(err, targets.ErrMissing) || err == nil && string(stored) != w.key.file {
 		err = fmt.Errorf("%s was deleted or replaced during the backup", w.location())
 	}
-	// Another leader may have pruned the snapshots, because no record has named them.
+	// Confirm the leadership first. No record refers to the new snapshots yet, so another leader
+	// may have pruned them.
 	if err := cmp.Or(err, w.store.o.Leading(ctx)); err != nil {
 		return "", err
 	}

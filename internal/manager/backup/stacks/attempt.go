@@ -25,8 +25,9 @@ import (
 )
 
 const (
-	// The frozen pass copies what has changed since the start of the last round of preparation. So a round
-	// that took longer than shortRound is repeated, while the rounds get clearly shorter.
+	// During the pause, the nodes copy the files that have changed since the start of the last
+	// round of preparation. So a shorter round means a shorter pause. A round that took longer than
+	// shortRound is repeated, as long as each round takes at most half as long as the previous one.
 	shortRound = time.Second
 	maxRounds  = 4
 	// stallTime ends a backup without any progress, which would block all later runs.
@@ -111,7 +112,8 @@ func (a *attempt) save(ctx context.Context) error {
 	if err := a.saveContent(ctx, w, moment, b); err != nil {
 		return err
 	}
-	// The method `watch` may not have seen a takeover yet, after which the former writer has read old files.
+	// Check the state again, because `watch` may not have noticed the takeover of a mirrored volume
+	// yet. After a takeover, the former writer may have saved outdated files.
 	if err := cmp.Or(context.Cause(ctx), a.check(a.Store.Snapshot())); err != nil {
 		return err
 	}

@@ -67,7 +67,9 @@ func (a *attempt) step(ctx context.Context, step warrenv1.BackupStep, activity s
 	group, ctx := errgroup.WithContext(ctx)
 	for _, n := range a.nodes {
 		group.Go(func() error {
-			// If the stream has failed, Receive returns the cause, after the report that says whether it is final.
+			// Ignore the error of Send. If the stream has failed, Receive returns the cause. Before
+			// that, Receive returns the agent's report that marks the failure as final, if there is
+			// one.
 			_ = n.stream.Send(ctx, &warrenv1.RelayResponse{BackupStep: step})
 			for final := false; ; {
 				report, err := n.session.Receive(ctx)

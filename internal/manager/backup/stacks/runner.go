@@ -125,7 +125,8 @@ func (r *Runner) BackUp(ctx context.Context, schedule *warrenv1.ScheduleSpec) (R
 	return result, err
 }
 
-// BackUpFor is like BackUp, for a backup that is no run of the schedule.
+// BackUpFor is like BackUp, but does not update the schedule's status. It is for backups outside
+// the schedule's runs, such as the backup for the copy of a stack.
 func (r *Runner) BackUpFor(ctx context.Context, schedule *warrenv1.ScheduleSpec, report func(*warrenv1.BackupProgress)) (Result, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -21,8 +21,8 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// present describes a stack as a backup would now, but cannot provide its data. That is enough for a dry
-// run, and for a copy without data.
+// present returns a Backup that describes the stack as it is now, without making a real backup. The
+// result cannot provide the data of volumes, which a dry run or a copy without data does not need.
 func (h *Handler) present(s state.Snapshot, stack string) (*restoreops.Backup, error) {
 	if _, err := stackops.FindStack(s, stack); err != nil {
 		return nil, err

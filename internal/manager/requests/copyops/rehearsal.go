@@ -113,8 +113,9 @@ func (r *rehearsal) shortName(service *warrenv1.Service) string {
 	return strings.TrimPrefix(service.GetSpec().GetName(), r.name+"_")
 }
 
-// findImages asks the registries for the images. The tasks would start without them, because the nodes
-// have the images of the original. A new cluster would not.
+// findImages checks that the registries still have the images. The copy's tasks would start even if
+// an image was deleted there, because the nodes have pulled it for the original stack. But a
+// restore in a new cluster would fail.
 func (r *rehearsal) findImages(ctx context.Context) error {
 	s, asked := r.Store.Snapshot(), map[string]bool{}
 	for _, service := range r.services(s) {
@@ -194,7 +195,8 @@ func (r *rehearsal) awaitServices(ctx context.Context, stable time.Duration) err
 	}
 }
 
-// outcomeOf judges a service like a deploy, but a check must also end. Only a failure has a message.
+// outcomeOf evaluates a service by the same rules as a deploy, except that a rehearsal check must
+// also run to completion. The outcome has a message only if the service has failed.
 func outcomeOf(s state.Snapshot, service *warrenv1.Service, stable time.Duration) progress.Outcome {
 	if progress.Completed(s, service) {
 		return progress.Outcome{Result: changes.Succeeded}
@@ -226,7 +228,8 @@ func lastLines(s state.Snapshot, service *warrenv1.Service) string {
 	return ""
 }
 
-// checkData returns an error if a service runs without its data. A database works well on an empty volume.
+// checkData returns an error if a service runs without restored data. Health checks cannot detect
+// this, because a database is also healthy on an empty volume.
 func (r *rehearsal) checkData(s state.Snapshot, service *warrenv1.Service) error {
 	spec := service.GetSpec()
 	running := slices.DeleteFunc(slices.Collect(s.TasksByService(service.GetMeta().GetId())), func(t *warrenv1.Task) bool { return !slot.Running(t) })

@@ -58,7 +58,8 @@ func (r *restore) findImage(s state.Snapshot, service *warrenv1.ServiceSpec) boo
 			}
 		}
 	}
-	// An image that was built again has another digest. But the image of a present service is a newer one.
+	// Fall back to the pushed image with the same tag, because a rebuilt image has another digest.
+	// Do not fall back if the service still exists: the tag then refers to a newer version.
 	tag, _, _ := strings.Cut(service.GetTask().GetContainer().GetImage(), "@")
 	if present != nil || s.PushedFor(r.stack, tag) == nil {
 		return false

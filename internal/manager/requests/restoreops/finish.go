@@ -40,8 +40,9 @@ type Finisher struct {
 	Exchange *relay.Exchange
 }
 
-// Work returns the work of a leader. Call it at the beginning of the leadership: the restores that are
-// not committed then have lost their requests.
+// Work returns the function that completes restores on the leader. Call Work at the start of the
+// leadership. The function abandons the restores that are uncommitted at that moment, because the
+// requests that ran them have ended with the previous leadership.
 func (f Finisher) Work() func(context.Context) error {
 	inherited := f.Write.Store.Snapshot()
 	return func(ctx context.Context) error {
@@ -130,8 +131,9 @@ func (f Finisher) exchange(ctx context.Context, s state.Snapshot, record *warren
 	return failed
 }
 
-// end lets the tasks start, after it has removed the pending tasks of the replaced deploy. No loop can add
-// such a task after the commit, because that has changed its service.
+// end removes the pending tasks of the replaced deploy, and then ends the restore, so that tasks
+// can start. No control loop can add another such task after the commit, because the commit has
+// changed the task's service.
 func end(s state.Snapshot, t *state.Transaction, stack *warrenv1.Stack) {
 	rules := stopping.At(s, t.Now())
 	for _, task := range tasksOf(s, stack.GetMeta().GetId()) {
@@ -203,7 +205,8 @@ func asManager(ctx context.Context) context.Context {
 	return caller.With(ctx, caller.Caller{Role: warrenv1.Role_ROLE_MANAGER})
 }
 
-// onlyStaged reports whether no task has begun a copy of its own of a new volume.
+// onlyStaged reports whether a volume that the restore has created contains only staged data, which
+// means that no task has created a usable copy of the volume in the meantime.
 func onlyStaged(s state.Snapshot, volume *warrenv1.Volume) bool {
 	return !slices.ContainsFunc(slices.Collect(s.VolumeCopies(volume.GetMeta().GetId())), state.Usable)
 }

@@ -25,7 +25,8 @@ import (
 const (
 	// loaderStart limits the time until a loader serves, including the pull of its image.
 	loaderStart = 15 * time.Minute
-	// loaderListen limits the wait for the port of its image. The program may use another one.
+	// loaderListen limits the wait until a loader listens on the port that its image exposes. The
+	// restore then continues anyway, because the program may use another port.
 	loaderListen = 2 * time.Minute
 	// loaderGrace is the time in which a database can write the loaded data to its disk.
 	loaderGrace = 2 * time.Minute
@@ -33,7 +34,9 @@ const (
 	killed = 137
 )
 
-// load stages the output of a backup command, with the help of a loader.
+// load stages a part that contains the output of a backup command. It starts a loader, which is a
+// temporary copy of the service with empty volumes, and runs the restore command there. Then it
+// stops the loader, and stages the files of the loader's volumes.
 func (r *restore) load(ctx context.Context, part *warrenv1.BackupPart, targets []*target, repository *warrenv1.RepositoryAccess) error {
 	loader, err := r.loader(part, targets)
 	if err != nil {
@@ -113,9 +116,10 @@ func (r *restore) awaitLoader(ctx context.Context, name string) (task *warrenv1.
 	return task, err
 }
 
-// awaitPort waits until a task listens on the port that its image exposes. The images of databases first
-// start a server without a network, which creates the files and then ends. It can pass health checks.
-// No event reports the port, so this function probes it.
+// awaitPort waits until a task listens on the port that its image exposes. A health check is not
+// enough: database images first start a temporary server without networking, which creates the
+// files and then exits, and this server can pass health checks. No event reports an open port, so
+// this function polls it.
 func (r *restore) awaitPort(ctx context.Context, task *warrenv1.Task) {
 	ctx, cancel := context.WithTimeout(ctx, loaderListen)
 	defer cancel()
@@ -150,7 +154,8 @@ func (r *restore) stopLoader(ctx context.Context, task *warrenv1.Task, to *targe
 			return failed
 		}
 		stopping.ForTask(s, now, t.Now()).Stop(t, now, stopping.UserOrder)
-		// The slot gets no new task then. After a scale-down, the record of the exit would be deleted.
+		// Mark the revision as succeeded, so that the slot gets no new task. Scaling the service
+		// down would delete the task with its exit status, which is needed below.
 		state.Update(t, s.Service(now.GetServiceId()), func(after *warrenv1.Service) { after.SucceededRevisions = []uint64{now.GetRevision()} })
 		return nil
 	})
@@ -163,7 +168,8 @@ func (r *restore) stopLoader(ctx context.Context, task *warrenv1.Task, to *targe
 		if status == nil || ended && (status.GetState() == warrenv1.TaskState_TASK_STATE_FAILED || status.GetExit().GetOomKilled()) {
 			return false, failed
 		}
-		// This is no failure, because the data of a program that ignores its stop signal could never be restored.
+		// Only warn about a kill. If it were an error, the data of a program that ignores its stop
+		// signal could never be restored.
 		if ended && status.GetExit().GetCode() == killed {
 			r.warn("the temporary copy of %s has ignored its stop signal, and was killed: check that its data is complete", to.part.GetService())
 		}

@@ -16,8 +16,9 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// loader returns a temporary copy of the service whose backup command has written a part. It has empty
-// volumes, the first of them for the targets, and can neither reach nor change anything else.
+// loader returns the deploy of a loader: a temporary copy of the service whose backup command has
+// written the part. The loader's volumes are empty, and volume i in its spec receives the data for
+// targets[i]. The loader can neither reach nor change anything else.
 func (r *restore) loader(part *warrenv1.BackupPart, targets []*target) (*stackops.Saved, error) {
 	original := proto.CloneOf(named(r.saved.GetSpec().GetServices(), part.GetService()))
 	if original == nil || len(r.restoreCommand(part)) == 0 {
@@ -44,7 +45,7 @@ func (r *restore) loader(part *warrenv1.BackupPart, targets []*target) (*stackop
 	}
 	task := original.GetTask()
 	for _, to := range r.targetsWhere(func(to *target) bool { return to.volume() == nil && !to.replaces }) {
-		// The node gets this path only with the commit.
+		// The loader cannot mount this path, because the restore creates it only after the commit.
 		task.Container.Mounts = slices.DeleteFunc(task.Container.Mounts, func(m *warrenv1.Mount) bool { return within(m.GetSource(), to.name) })
 	}
 	isolate(task, volumes)
@@ -64,8 +65,9 @@ func (r *restore) loader(part *warrenv1.BackupPart, targets []*target) (*stackop
 	return loader, nil
 }
 
-// restoreCommand returns the command that reads a part. The present service takes precedence if it makes
-// its backups in the same way: otherwise a mistake in this command could never be corrected.
+// restoreCommand returns the restore command for a part. If the deployed service has the same
+// backup command as the saved service, the deployed restore command takes precedence. Otherwise
+// users could never correct a wrong restore command in an existing backup.
 func (r *restore) restoreCommand(part *warrenv1.BackupPart) []string {
 	then, now := named(r.saved.GetSpec().GetServices(), part.GetService()), r.Write.Store.Snapshot().ServiceByName(part.GetService()).GetSpec()
 	if requests.InStack(now, r.stack) && slices.Equal(now.GetBackup().GetCommand(), then.GetBackup().GetCommand()) {
@@ -104,8 +106,8 @@ func isolate(task *warrenv1.TaskSpec, volumes map[*warrenv1.Mount]string) {
 	specs.UseFiles(c)
 }
 
-// copySecrets gives a loader its own copies of the stack's secrets, configs and files, whose present
-// values may be others.
+// copySecrets gives a loader its own copies of the stack's secrets, configs and files, with the
+// values from the backup. The current values in the cluster may differ.
 func (r *restore) copySecrets(loader *stackops.Saved, prefix string, c *warrenv1.ContainerSpec) {
 	for i, secret := range r.saved.GetSpec().GetSecrets() {
 		spec, used := proto.CloneOf(secret.GetSpec()), false

@@ -18,8 +18,8 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// place chooses the node of each target. Data stays where its present counterpart is, unless that node
-// is down.
+// place chooses the node of each target. Data is restored to the node that currently has the volume
+// or path, unless that node is down.
 func (r *restore) place(s state.Snapshot) error {
 	data, _ := stackdata.Files(s, r.stack)
 	if err := r.match(s, data); err != nil {
@@ -119,8 +119,9 @@ func (r *restore) match(s state.Snapshot, data []stackdata.Part) (err error) {
 	return nil
 }
 
-// groupOf returns the targets that must be on the same node as `first`: they were on one node, and
-// programs connect them.
+// groupOf returns the targets that must be on the same node as `first`. They were on one node in
+// the backup, and are connected, directly or through other targets: one service mounts both, their
+// services share a namespace, or they belong to the same part.
 func (r *restore) groupOf(first *target) []*target {
 	group := []*target{first}
 	for i := 0; i < len(group); i++ {
@@ -171,7 +172,9 @@ func (r *restore) placeGroup(s state.Snapshot, group []*target) error {
 		cmp.Or(strings.Join(refused[:min(3, len(refused))], "; "), "no node is up: `warrenctl node ls` shows the nodes"))
 }
 
-// candidates returns the nodes for a group, the best first. Other data of its users leaves no choice.
+// candidates returns the nodes that could receive a group of targets, the best first. `users` are
+// the services that mount the targets. If other data already ties these services to a node, that
+// node is the only candidate.
 func (r *restore) candidates(s state.Snapshot, group []*target, users []*warrenv1.ServiceSpec) ([]*warrenv1.Node, error) {
 	if i := slices.IndexFunc(group, func(to *target) bool { return to.GetNodeId() != "" }); i >= 0 {
 		return []*warrenv1.Node{s.Node(group[i].GetNodeId())}, nil
@@ -251,8 +254,8 @@ func (r *restore) fits(s state.Snapshot, group []*target, users []*warrenv1.Serv
 	return r.checkRoom(s, users, node)
 }
 
-// checkRoom returns an error if a node lacks what the users of new data reserve. The scheduler cannot
-// answer this, because the state does not have their specs yet.
+// checkRoom returns an error if a node lacks the CPUs or memory reserved by the services that mount
+// the restored data. The scheduler cannot check this, because their specs are not in the state yet.
 func (r *restore) checkRoom(s state.Snapshot, users []*warrenv1.ServiceSpec, node *warrenv1.Node) error {
 	var cpus, memory int64
 	reserve := func(task *warrenv1.TaskSpec) {

@@ -89,7 +89,8 @@ type restore struct {
 	done     map[*warrenv1.BackupPart]int64 // staged bytes
 }
 
-// wholeStack reports whether all tasks of the stack stop, and deploys whether its services change, too.
+// wholeStack reports whether the restore stops all tasks of the stack. The method `deploys` reports
+// whether the restore also replaces the stack's services.
 func (r *restore) wholeStack() bool { return r.req.GetVolume() == "" }
 func (r *restore) deploys() bool    { return r.wholeStack() && !r.req.GetDataOnly() }
 
@@ -201,7 +202,8 @@ func (r *restore) backUp(ctx context.Context) (string, error) {
 		return "", err
 	}
 	undo, err := r.Runner.BeforeRestore(ctx, schedule, func(p stackdata.Part) bool {
-		// A copy may have got its first data since the start of the restore.
+		// Do not rely on to.replaces: a copy that was empty at the start of the restore may have
+		// received data since then.
 		return slices.ContainsFunc(r.targets, func(to *target) bool { return to.present.GetNodeId() == p.NodeID && to.isIn(s, p.BackupPart) })
 	}, func(p *warrenv1.BackupProgress) {
 		r.report(&warrenv1.BackupProgress{Activity: "backing up the present data", DoneBytes: p.GetDoneBytes(), TotalBytes: p.GetTotalBytes()})

@@ -62,7 +62,8 @@ func (r *restore) stageTarget(ctx context.Context, to *target, purpose *warrenv1
 		return err
 	}
 	purpose.KeepFreeBytes = r.copy.keptFree()
-	// No backup would save the files in a folder that the stack does not use now.
+	// If the stack does not use a path of the node now, the path must be empty. The backup before
+	// the restore would not include its files, so they would be lost.
 	purpose.RestoreId, purpose.Data, purpose.OnlyIfEmpty = r.id, to.GetData(), to.volume() == nil && !to.replaces
 	return r.transfer(ctx, to, &warrenv1.OpenStream{Purpose: &warrenv1.OpenStream_StageRestore{StageRestore: purpose}}, purpose.GetRepository())
 }

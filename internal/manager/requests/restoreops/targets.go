@@ -30,9 +30,9 @@ type target struct {
 	part *warrenv1.BackupPart
 	// name is that of the volume, or the path.
 	name string
-	// present is the copy whose place the data takes, or nil. Its node may be down.
+	// present is the existing copy that the restored data replaces, or nil. Its node may be down.
 	present *warrenv1.VolumeCopy
-	// replaces is set if the node has data there.
+	// replaces is set if the node already has data in this volume or path.
 	replaces bool
 }
 

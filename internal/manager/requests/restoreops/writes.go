@@ -133,7 +133,8 @@ func (r *restore) stop(ctx context.Context) (running int, err error) {
 		running = len(tasks)
 		rules := stopping.At(s, t.Now())
 		for _, task := range tasks {
-			// A restore waits for nothing else, because it may be the repair for which it would wait.
+			// Only a fault blocks the restore. Ignore all other reasons to delay the stop: they
+			// could make the restore wait for a repair that only the restore itself can make.
 			if w := rules(task).MayStop(task, stopping.VolumeOperation); w != nil && w.Fault != nil {
 				return refusal.Errorf(refusal.Away, "nothing was restored, because %s; `warrenctl why node %s` shows the remedy",
 					w.While(), s.Hostname(task.GetNodeId()))
@@ -147,7 +148,9 @@ func (r *restore) stop(ctx context.Context) (running int, err error) {
 	return running, err
 }
 
-// commit decides the restore. In a trial, the tasks have not ended, and no value is uploaded.
+// commit writes the transaction after which the restore can no longer be abandoned. With `trial`
+// (see tryWrites), it accepts that tasks still run, and that the values of secrets are not uploaded
+// yet.
 func (r *restore) commit(ctx context.Context, trial bool) error {
 	after, err := r.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
 		r.result = &warrenv1.RestoreStackResponse{}
@@ -244,7 +247,8 @@ func (r *restore) slotsOf(s state.Snapshot, to *target) (slots []string) {
 		case specs.IsGlobal(spec) || rest == to.part.GetNode():
 			slots = append(slots, service+"."+s.Hostname(to.GetNodeId()))
 		case specs.Replicas(spec) == 1 && len(r.targetsOf(to.name)) == 1:
-			// A new service begins with slot 1, which would not take the copy of another slot.
+			// Also assign the copy to slot 1. A newly created service starts with this slot, and
+			// its task would not use a copy that belongs to another slot.
 			slots = append(slots, name, service+".1")
 		default:
 			slots = append(slots, name)

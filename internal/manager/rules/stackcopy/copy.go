@@ -23,7 +23,8 @@ type Copy struct {
 	Name string
 
 	s state.Snapshot
-	// notes contains the names of services by what they get in the copy, such as "no published ports".
+	// notes maps each difference from the original, such as "no published ports", to the names of
+	// the affected services.
 	notes map[string][]string
 	// subject is the name of the service or schedule that is being rewritten.
 	subject string
@@ -47,8 +48,8 @@ func Contains(s state.Snapshot, spec scope.Spec) bool {
 	return s.Stack(scope.StackOf(spec)).GetCopy() != nil
 }
 
-// noteIf records what the current service gets, if that differs from its spec. Check refuses each spec
-// that causes a note.
+// noteIf adds a note for c.subject if `differs` is true. The note describes how the copy differs
+// from the given spec. Check refuses each spec that causes a note.
 func (c *Copy) noteIf(differs bool, format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); differs && !slices.Contains(c.notes[text], c.subject) {
 		c.notes[text] = append(c.notes[text], c.subject)
@@ -67,10 +68,11 @@ func (c *Copy) Notes() (lines []string) {
 	return lines
 }
 
-// foreignInfix keeps the copy of the external volume `data` apart from that of the stack's own `data`.
+// foreignInfix prevents name collisions in a copy: the external volume `data` becomes
+// COPY_ext-data, and the stack's own volume `data` becomes COPY_data.
 const foreignInfix = "_ext-"
 
-// own returns the name that an object has in the copy. It does not change its own results.
+// own returns the name that an object has in the copy. It is idempotent.
 func (c *Copy) own(name string) string {
 	if rest, found := strings.CutPrefix(name, c.GetOriginal()+"_"); found {
 		return c.Name + "_" + rest

@@ -66,8 +66,9 @@ func stackOf(spec reach.Spec) string {
 	return scope.StackOf(spec)
 }
 
-// checkUsesOfCopies refuses an object that uses a part of a copy from outside. The copy could reach this
-// object, and could not be removed.
+// checkUsesOfCopies refuses an object outside a copy that uses a network, volume, secret or service
+// of the copy. Such a use would let the copy reach the object, and would block the removal of the
+// copy.
 func checkUsesOfCopies(s state.Snapshot, what string, spec reach.Spec) error {
 	for _, use := range reach.Of(s, spec) {
 		var used scope.Spec

@@ -160,7 +160,8 @@ func (d *deploy) networks(spec *warrenv1.ServiceSpec) {
 		d.noteIf(len(a.GetAddresses()) > 0, "no fixed addresses")
 		internal := d.s.Network(a.GetNetwork()).GetSpec().GetInternal()
 		a.Network, a.Addresses = d.ownNoted("network", a.GetNetwork()), nil
-		// Settings and data can contain the full name of the original's service.
+		// Add the service's full name in the original stack as an alias, because settings and
+		// restored data can contain that name.
 		if full := d.inOriginal(spec.GetName()); spec.GetName() != "" && !slices.Contains(a.GetAliases(), full) {
 			a.Aliases = append(a.Aliases, full)
 		}

@@ -114,7 +114,8 @@ func (c *Copy) IsolateFolders(spec *warrenv1.StackSpec) {
 			}
 		}
 	}
-	// Paths with data take precedence, and then outer paths.
+	// bind uses the first root that contains a mount's source. So list the paths with restored data
+	// first, and sort parent folders before the paths inside them.
 	slices.Sort(written)
 	roots := append(slices.Sorted(maps.Keys(c.GetNodePaths())), slices.Compact(written)...)
 	for program := range c.programs(spec) {
@@ -164,7 +165,8 @@ func (c *Copy) bind(m *warrenv1.Mount, all []*warrenv1.Mount, roots []string) []
 			mounts[0] = inVolume(root, rest, m.GetTarget())
 			break
 		}
-		// The outer path must show the copy's data, too.
+		// If the bind mount contains this root, mount the root's volume inside the bind mount.
+		// Otherwise the task would see the original's data there.
 		rest, found := within(source, root)
 		target := path.Join(m.GetTarget(), rest)
 		covered := slices.ContainsFunc(mounts[1:], func(outer *warrenv1.Mount) bool { return slot.Overlap(outer.GetTarget(), target) })

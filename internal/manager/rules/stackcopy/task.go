@@ -28,7 +28,8 @@ func (c *Copy) task(task *warrenv1.TaskSpec) {
 	c.container(task.GetContainer(), true)
 	for _, step := range task.GetPreStart() {
 		if step.GetNetwork() == warrenv1.NetworkMode_NETWORK_MODE_HOST || step.GetNetwork() == warrenv1.NetworkMode_NETWORK_MODE_OVERLAY {
-			// On the overlay, the step of a task without networks would not be internal.
+			// If the task has no networks, a step on the overlay would not be limited to internal
+			// networks, and could reach the outside.
 			c.noteIf(true, "no other network for pre_start")
 			step.Network = 0
 		}

@@ -140,7 +140,8 @@ func (f *finder) addUses(spec *warrenv1.ServiceSpec, service *warrenv1.Service) 
 			f.warn("the anonymous volume at %s of service %s is left out: give it a name", m.GetTarget(), spec.GetName())
 		}
 	}
-	// The state does not say where an image declares volumes, so any writable mount may cover them.
+	// Warn about volumes that the image declares only if the service has no writable mount. The
+	// state does not record the paths of these volumes, so any writable mount might cover them.
 	if specs.IsJob(spec) || len(slices.Collect(specs.WrittenMounts(spec.GetTask()))) > 0 {
 		return
 	}
@@ -152,8 +153,9 @@ func (f *finder) addUses(spec *warrenv1.ServiceSpec, service *warrenv1.Service) 
 	}
 }
 
-// method returns how the files are saved that these mounts share. A mark counts only if it is on a mount
-// of all files, and if no writer needs a safer method.
+// method returns the backup method for a volume or path with these mounts. A mark (`backup: files`
+// or `backup: none` in x-warren) applies only if a mount without a subpath has one, and if no
+// writable mount needs a safer method.
 func (f *finder) method(what string, uses []use) warrenv1.BackupMethod {
 	marked, method := false, skipped
 	for _, u := range uses {

@@ -116,8 +116,9 @@ func (f *finder) addCopy(volume *warrenv1.Volume, c *warrenv1.VolumeCopy, all []
 	f.parts = append(f.parts, p)
 }
 
-// distinction returns what distinguishes c from the other copies: a slot, which follows the data to other
-// nodes, or else its node.
+// distinction returns a name that distinguishes c from the volume's other copies. It prefers a slot
+// that only c has, because the slot stays the same if the data moves to another node. Otherwise it
+// returns the id of the node.
 func distinction(c *warrenv1.VolumeCopy, all []*warrenv1.VolumeCopy) string {
 	for _, name := range slices.Sorted(slices.Values(c.GetSlots())) {
 		shares := func(other *warrenv1.VolumeCopy) bool { return other != c && slices.Contains(other.GetSlots(), name) }
