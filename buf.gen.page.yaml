@@ -16,6 +16,7 @@ inputs:
       - warren.v1.EventService
       - warren.v1.ExecService
       - warren.v1.ExplainService
+      - warren.v1.HistoryService
       - warren.v1.ImageService
       - warren.v1.LogService
       - warren.v1.NetworkService

@@ -24,7 +24,8 @@ var guide = &help.Guide{
 			{"dashboard", "Open the dashboard in the browser"},
 			{"task", "List tasks: the single containers of services"},
 			{"top", "Show the usage of CPU, memory and network"},
-			{"events", "Show what has happened in the cluster"},
+			{"history", "Show what happened last night, and who changed what"},
+			{"events", "List or follow each single event"},
 			{"system", "Show the cluster's status and disk usage"},
 			{"alert", "Send alerts about problems to chat or email"},
 			{"exec", "Run a command or a shell in a container"},
@@ -82,7 +83,7 @@ var topics = map[string]string{
 	"why": "troubleshooting", "debug": "troubleshooting", "debug task": "containers",
 	"logs": "containers", "exec": "containers", "attach": "containers", "cp": "containers",
 	"port-forward": "containers", "task": "services", "task logs": "containers", "task exec": "containers",
-	"dashboard": "monitoring", "top": "monitoring", "events": "monitoring", "alert": "alerts",
+	"dashboard": "monitoring", "top": "monitoring", "events": "what-happened", "history": "what-happened", "alert": "alerts",
 	"system": "machines", "system info": "troubleshooting", "version": "upgrades",
 
 	"volume": "volumes", "volume backup": "backup-files", "volume restore": "backups",

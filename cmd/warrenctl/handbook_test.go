@@ -288,14 +288,14 @@ func TestIndexLinksEveryPage(t *testing.T) {
 }
 
 func TestDocumentationListsAllEventTypes(t *testing.T) {
-	row := regexp.MustCompile("(?m)^\\| `type` \\|.*: (.*) \\|$").FindStringSubmatch(handbook(t)["../../docs/monitoring.md"])
+	row := regexp.MustCompile("(?m)^\\| `type` \\|.*: (.*) \\|$").FindStringSubmatch(handbook(t)["../../docs/what-happened.md"])
 	if row == nil {
-		t.Fatal("docs/monitoring.md has no row for the filter type")
+		t.Fatal("docs/what-happened.md has no row for the filter type")
 	}
 	listed := regexp.MustCompile(", | or ").Split(row[1], -1)
 	for number, name := range warrenv1.EventObject_name {
 		if word := strings.ToLower(strings.TrimPrefix(name, "EVENT_OBJECT_")); number != 0 && !slices.Contains(listed, word) {
-			t.Errorf("docs/monitoring.md lacks the event type %s", word)
+			t.Errorf("docs/what-happened.md lacks the event type %s", word)
 		}
 	}
 }

@@ -95,6 +95,7 @@ type cli struct {
 
 	Dashboard  lookcmd.Dashboard  `cmd:"" aliases:"ui" help:"Open the cluster's web dashboard in your browser."`
 	Why        lookcmd.Why        `cmd:"" aliases:"explain" help:"Explain why a service, task or node is not in its desired state."`
+	History    lookcmd.History    `cmd:"" aliases:"audit" help:"Show the changes, failures and alerts of a period."`
 	Events     lookcmd.Events     `cmd:"" aliases:"event" help:"Show events of the cluster."`
 	Top        lookcmd.Top        `cmd:"" aliases:"stats" help:"Show CPU, memory and network usage of nodes and tasks, live."`
 	System     lookcmd.System     `cmd:"" help:"Show cluster status and disk usage; remove unused images."`

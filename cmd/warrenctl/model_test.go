@@ -195,6 +195,8 @@ var shows = map[string][]string{
 	"why manager":           {"HOST", "object", "name", "condition"},
 	"why any":               {"web", "object", "name", "wanted"},
 	"logs":                  {"web", "time", "service", "task", "taskId", "node", "stream", "line"},
+	"history":               {"", "time", "kind", "text"},
+	"stack diff":            {"shop", "stack", "from", "to", "lines"},
 	"events":                {"--filter type=service", "index", "time", "object", "objectId", "objectName", "action"},
 	"version":               {"", "client", "manager", "cluster"},
 	"top":                   {"", "nodeId", "hostname", "usage"},

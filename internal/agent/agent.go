@@ -96,6 +96,7 @@ type agent struct {
 	// Started by start.
 	tasks    *supervisor.Supervisor
 	inside   inside
+	figures  *usage.Reporter
 	backups  *backups.Server
 	restores *restores.Server
 	copies   *diskspace.Copies
@@ -405,6 +406,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 	a.opened.run(ctx, a.copies.Prefetch)
 	a.opened.run(ctx, a.inside.Run)
 	a.opened.run(ctx, a.inside.Record)
+	a.figures = &usage.Reporter{Meter: a.inside.Meter, Web: a.ingress}
+	a.opened.run(ctx, a.figures.Run)
 	return nil
 }
 
@@ -483,6 +486,7 @@ func (a *agent) session(ctx context.Context, mine *pki.Credentials, onChange fun
 		ImageSources: &a.sources,
 		Ingress:      a.ingress,
 		Requests:     a.ingress,
+		Figures:      a.figures.Fill,
 		Addresses:    a.addresses,
 		Mirrors:      a.mirrors,
 		AllowFormat:  a.allowFormat,

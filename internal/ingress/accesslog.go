@@ -1,7 +1,11 @@
 package ingress
 
 import (
+	"cmp"
 	"encoding/json"
+	"hash/fnv"
+	"net/http"
+	"strings"
 	"time"
 
 	"github.com/cuemby/warren/internal/ingress/proxy"
@@ -39,5 +43,24 @@ func accessLine(r *proxy.Request) *warrenv1.AccessLine {
 	if err != nil {
 		panic(err) // strings and numbers always have a form in JSON
 	}
-	return &warrenv1.AccessLine{ServiceId: r.ServiceID, Line: line}
+	return &warrenv1.AccessLine{ServiceId: r.ServiceID, Line: line, Outcome: outcome(r)}
+}
+
+func outcome(r *proxy.Request) *warrenv1.RequestOutcome {
+	o := &warrenv1.RequestOutcome{
+		Route: r.Host + r.Path, Status: uint32(r.Status), WaitMicros: uint64(cmp.Or(r.Wait, r.Duration).Microseconds()), Client: checksum(r.Client),
+	}
+	// With a query, the front page can be anything, such as a long poll or a slow search.
+	front := strings.TrimSuffix(r.URI, "/") == r.Path && (r.Method == http.MethodGet || r.Method == http.MethodHead)
+	if !front {
+		path, _, _ := strings.Cut(r.URI, "?")
+		o.Path = (checksum(r.Method) ^ checksum(path)) | 1
+	}
+	return o
+}
+
+func checksum(text string) uint32 {
+	h := fnv.New32a()
+	_, _ = h.Write([]byte(text)) // never fails
+	return h.Sum32()
 }

@@ -22,6 +22,9 @@ import (
 	"github.com/cuemby/warren/internal/manager/dispatch"
 	"github.com/cuemby/warren/internal/manager/dispatch/relay"
 	"github.com/cuemby/warren/internal/manager/dispatch/requestcheck"
+	"github.com/cuemby/warren/internal/manager/dispatch/routehealth"
+	"github.com/cuemby/warren/internal/manager/history"
+	"github.com/cuemby/warren/internal/manager/history/historydb"
 	"github.com/cuemby/warren/internal/manager/queries/events"
 	"github.com/cuemby/warren/internal/manager/queries/logstream"
 	"github.com/cuemby/warren/internal/manager/requests"
@@ -39,6 +42,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/workers/newerimages"
 	"github.com/cuemby/warren/internal/trust/pki"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
@@ -73,6 +77,7 @@ func (m *Manager) connect() {
 	})
 	m.forwarder = m.newForwarder()
 	m.comparisons = requestcheck.NewWorker(m.store, m.proposer("requests"), m.logger)
+	m.routes = routehealth.New(m.store, m.proposer("routes"))
 	m.dispatcher = m.newDispatcher()
 
 	m.authority = authority.New(m.store, m.node)
@@ -86,6 +91,10 @@ func (m *Manager) connect() {
 		Identity: m.identity, Certificate: m.certificate, Credentials: m.credentials, Keys: m.keys, Authority: m.authority,
 		Store: m.store, Node: m.node, Leadership: m.leadership, Membership: m.membership, Listener: m.listener,
 		Running: enrolling, Changed: m.reportStatus, Logger: o.Logger,
+	})
+	m.history = history.New(history.Options{
+		Store: m.store, Self: m.identity.ID, Secret: m.authority.OpenSecret, Connect: m.enrollment.ConnectToManager,
+		DB: historydb.New(o.DataDir, func() string { return m.store.Snapshot().Cluster().GetMeta().GetId() }, o.Logger),
 	})
 }
 
@@ -117,7 +126,7 @@ func (m *Manager) newHandler() (handler http.Handler, err error) {
 	m.newerImages = newerimages.NewChecker(imageops.ClusterLogins(m.store, m.authority), m.store.TrustedCAs)
 	m.backupSets = sets.New(sets.Options{
 		Store: m.store, Secret: m.authority.OpenSecret, Manager: m.identity.ID, Logger: m.logger,
-		Leading: m.membership.Ready, Permit: requests.CheckBackupSource, Connect: m.enrollment.ConnectForBackups,
+		Leading: m.membership.Ready, Permit: requests.CheckBackupSource, Connect: m.enrollment.ConnectToManager,
 	})
 	images := &imageops.Handler{Store: m.store, Exchange: m.exchange, Held: m.dispatcher.HeldImages}
 	m.stackBackups = stacks.New(stacks.Options{
@@ -130,6 +139,8 @@ func (m *Manager) newHandler() (handler http.Handler, err error) {
 		Local:      local{m.enrollment, m.keys},
 		Authority:  m.authority,
 		Events:     m.events,
+		History:    m.history,
+		Routes:     m.routes,
 		Sessions:   sessions{m.dispatcher, m.exchange},
 		Renewed:    m.dispatcher.Renewed,
 		Logs: logstream.New(m.store, m.exchange, logstream.Refs{
@@ -209,6 +220,10 @@ func (m *Manager) newDispatcher() *dispatch.Dispatcher {
 	}
 	options := []dispatch.Option{dispatch.WithManagerAddrs(m.membership.Addrs), dispatch.WithSecrets(openSecret), dispatch.WithSharedFiles(sealSecret)}
 	options = append(options, dispatch.WithRequestCounts(m.comparisons.Receive))
+	options = append(options, dispatch.WithHeartbeats(func(node string, h *warrenv1.Heartbeat) {
+		m.routes.Receive(node, h.GetLoad())
+		m.history.Measured(node, h.GetMinute())
+	}))
 	options = append(options, dispatch.WithAddressKeys(func(node, other string) ([]byte, error) { return m.authority.AddressKey(node, other) }))
 	if m.traces != nil {
 		options = append(options, dispatch.WithObserver(m.traces))

@@ -38,7 +38,7 @@ func (m *Manager) leaderWork(since time.Time) []leadership.Work {
 	work := []leadership.Work{m.dispatcher.Run, backUp, m.newAlerts().Run, images.Run, m.comparisons.Run, m.membership.TrackReachable}
 	work = append(work, m.membership.RecordElection, m.membership.LeaveFullDisk, m.membership.PassLeadership, m.backupSets.Run)
 	restores := restoreops.Finisher{Write: requests.Writer{Store: m.store, Proposer: m.proposer("restores")}, Exchange: m.exchange}
-	work = append(work, restores.Work(), m.copies.RemoveExpired)
+	work = append(work, restores.Work(), m.copies.RemoveExpired, m.routes.Run, m.history.RecordConditions)
 	needs := loops.Dependencies{
 		NewID: id.New, LeadingSince: since, Build: admission.ThisBuild(), InUse: m.exchange.InUse,
 		Mirrors: m.dispatcher.MirrorReports(),
@@ -55,7 +55,7 @@ func (m *Manager) leaderWork(since time.Time) []leadership.Work {
 func (m *Manager) newAlerts() *notifier.Worker {
 	return notifier.New(notifier.Options{
 		Store: m.store, Proposer: m.proposer("alerting"), Logger: m.logger,
-		Sender: &notifier.Sender{Secret: m.authority.OpenSecret},
+		Sender: &notifier.Sender{Secret: m.authority.OpenSecret}, Sent: m.history.AlertsSent,
 	})
 }
 

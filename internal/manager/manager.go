@@ -22,6 +22,8 @@ import (
 	"github.com/cuemby/warren/internal/manager/dispatch"
 	"github.com/cuemby/warren/internal/manager/dispatch/relay"
 	"github.com/cuemby/warren/internal/manager/dispatch/requestcheck"
+	"github.com/cuemby/warren/internal/manager/dispatch/routehealth"
+	"github.com/cuemby/warren/internal/manager/history"
 	"github.com/cuemby/warren/internal/manager/loops/format"
 	"github.com/cuemby/warren/internal/manager/queries/events"
 	"github.com/cuemby/warren/internal/manager/requests/copyops"
@@ -51,6 +53,7 @@ type Manager struct {
 	// Events, metrics, the audit log and traces.
 	events        *events.Log
 	eventFeed     *state.Feed // all changes, for events
+	history       *history.History
 	metrics       *metrics.Metrics
 	metricsServer *metricsserver.Server
 	auditFile     *audit.File     // nil if there is no audit file
@@ -76,6 +79,7 @@ type Manager struct {
 	stackBackups *stacks.Runner
 	copies       *copyops.Handler
 	newerImages  *newerimages.Checker
+	routes       *routehealth.Worker
 	comparisons  *requestcheck.Worker
 
 	// The path of requests to their handlers.
@@ -178,6 +182,10 @@ func (m *Manager) Run(ctx context.Context) error {
 	running.Go(func() { _ = m.keys.Run(ctx, m.store, m.logger) }) // returns when ctx ends
 	running.Go(func() { m.enrollment.Run(ctx) })
 	running.Go(func() { m.certificate.Run(ctx) })
+	running.Go(func() {
+		m.history.Run(ctx)
+		_ = m.history.DB.Close() // each transaction has synchronized its writes
+	})
 	running.Go(func() { m.forwarder.Run(ctx) })
 	running.Go(func() {
 		if err := format.Record(ctx, m.store, m.options.DataDir); err != nil {

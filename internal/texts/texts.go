@@ -3,6 +3,8 @@
 package texts
 
 import (
+	"fmt"
+	"math"
 	"regexp"
 	"strconv"
 	"strings"
@@ -148,4 +150,12 @@ func Age(d time.Duration) string {
 		unit, name = time.Minute, "minute"
 	}
 	return Plural(int(max(d, 0).Round(unit)/unit), name)
+}
+
+// Seconds formats a response time, such as "80 ms" or "2.4 s".
+func Seconds(s float64) string {
+	if s < 1 {
+		return fmt.Sprintf("%.0f ms", math.Ceil(1000*s))
+	}
+	return fmt.Sprintf("%.1f s", s)
 }

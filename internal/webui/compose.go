@@ -1,8 +1,11 @@
 package webui
 
 import (
+	"errors"
 	"io"
 	"net/http"
+	"net/url"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -17,17 +20,13 @@ const (
 	maxSpecBytes = 1 << 20
 )
 
-// serveCompose converts the StackSpec in the request's body to a Compose file. The page has read the
-// spec from the API, so the answer contains nothing that the user may not see.
+// serveCompose answers with a Compose file, or with the diff of two files. The page has read the
+// specs from the API, so the answer contains nothing that the user may not see.
 func serveCompose(w http.ResponseWriter, r *http.Request) {
-	var spec warrenv1.StackSpec
 	var text []byte
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxSpecBytes))
 	if err == nil {
-		err = proto.Unmarshal(body, &spec)
-	}
-	if err == nil {
-		text, err = composefile.Export(r.URL.Query().Get("stack"), &spec)
+		text, err = convert(r.URL.Query(), body)
 	}
 	if err != nil {
 		http.Error(w, "The settings cannot be shown as a Compose file: "+err.Error(), http.StatusBadRequest)
@@ -35,4 +34,21 @@ func serveCompose(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	_, _ = w.Write(text) // the page may be closed
+}
+
+// convert expects a StackSpec or, with the parameter `diff`, a list of two deploys.
+func convert(query url.Values, body []byte) ([]byte, error) {
+	if !query.Has("diff") {
+		var spec warrenv1.StackSpec
+		if err := proto.Unmarshal(body, &spec); err != nil {
+			return nil, err
+		}
+		return composefile.Export(query.Get("stack"), &spec)
+	}
+	var list warrenv1.ListStackDeploysResponse
+	if err := proto.Unmarshal(body, &list); err != nil || len(list.GetDeploys()) != 2 {
+		return nil, errors.New("a diff needs two deploys")
+	}
+	lines, err := composefile.Diff(query.Get("stack"), list.GetDeploys()[0].GetSpec(), list.GetDeploys()[1].GetSpec())
+	return []byte(strings.Join(lines, "\n")), err
 }

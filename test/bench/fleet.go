@@ -131,6 +131,7 @@ type fleet struct {
 	all       []*node
 	stopNodes context.CancelFunc // ends their sessions
 	sessions  sync.WaitGroup
+	noFigures atomic.Bool  // the nodes send nothing for the history
 	running   atomic.Int64 // tasks that the nodes have reported as running
 
 	mu       sync.Mutex

@@ -88,6 +88,8 @@ var benchmarks = []benchmark{
 	{"stack_backup_holes", onBackupLab("copy", measureHoles)},
 	{"stack_databases_copy", onBackupLab("copy", measureDatabaseBackups)},
 	{"stack_databases_snapshot", onBackupLab("snapshot", measureDatabaseBackups)},
+	{"history_file", measureHistory},
+	{"history_fleet", measureFleetHistory},
 	{"stack_copy_postgres", onBackupLab("copy", measureStackCopy)},
 	{"stack_copy_remains", onBackupLab("copy", measureCopyRemains)},
 	{"mirror_goals", onGuests(measureMirror)},

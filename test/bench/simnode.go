@@ -82,7 +82,7 @@ func (n *node) attend(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { stop(session.ErrVanish) })()
 	return session.Run(running, session.Options{
 		Instance: n.hostname, NodeID: n.id, ClusterID: n.credentials.Identity().Cluster, TLS: pki.NewHolder(n.credentials).ClientConfig,
-		Managers: n, Tasks: n, Reports: n, Facts: n, Network: nodeNetwork{n: n},
+		Managers: n, Tasks: n, Reports: n, Facts: n, Network: nodeNetwork{n: n}, Figures: n.fillFigures,
 		Resources: steadyUsage{}, Secrets: noSecrets{}, Logs: noLogs{}, Volumes: noVolumes{}, Logger: slog.New(slog.DiscardHandler),
 	})
 }

@@ -99,7 +99,7 @@ func (d *drill) run(ctx context.Context, planner *planner) error {
 	}
 	stopWriting()
 	clients.Wait()
-	return d.readBack(ctx)
+	return errors.Join(d.readBack(ctx), d.checkHistory(ctx))
 }
 
 var errViolated = errors.New("stopped at the first violation; KEEP_GOING=1 continues")

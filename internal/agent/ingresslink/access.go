@@ -16,6 +16,7 @@ func (h *Hub) writeAccess(all *warrenv1.AccessLines) {
 	h.mu.Lock()
 	services := h.source
 	h.countAnswered(all.GetLines())
+	h.countOutcomes(all.GetLines())
 	h.mu.Unlock()
 	h.logging.Lock()
 	defer h.logging.Unlock()

@@ -88,7 +88,9 @@ type Hub struct {
 	certificates map[string]*warrenv1.CertificateState
 	renewals     uint64 // the number of the last renewal
 	requests     map[requestSource]*keptRequests
-	answered     map[string]Answered // by the id of the service
+	answered     map[string]Answered  // by the id of the service
+	outcomes     map[string]*outcomes // by the id of the service
+	noOutcomes   bool                 // warren-ingress is too old to report outcomes
 
 	// logging protects the writers of access logs. While lines are written, which can take long on
 	// a slow disk, changes of tasks must not wait. Lock it after mu.
@@ -104,7 +106,7 @@ func New(o Options) *Hub {
 	return &Hub{
 		Options: o, stopping: make(chan struct{}), version: string(version), settingsReceived: received,
 		services: map[string]*warrenv1.WebService{}, writers: map[string]*logs.Writer{},
-		certificates: map[string]*warrenv1.CertificateState{}, answered: map[string]Answered{},
+		certificates: map[string]*warrenv1.CertificateState{}, answered: map[string]Answered{}, outcomes: map[string]*outcomes{},
 		requests: map[requestSource]*keptRequests{}, requestsChanged: make(chan struct{}, 1),
 	}
 }

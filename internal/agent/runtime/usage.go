@@ -19,6 +19,10 @@ type Usage struct {
 	Memory, MemoryLimit uint64
 	// MemoryKills is how many processes the kernel has killed because of too little memory.
 	MemoryKills uint64
+	// Cache is the part of Memory that contains recently used files.
+	Cache uint64
+	// IO counts the bytes that were read from disks and written to them.
+	IO uint64
 }
 
 // Usage returns the usage of a running container. It only reads files of its control group, so it
@@ -58,7 +62,9 @@ func (u *Usage) readVersion1(root, cgroup string) error {
 	}
 	u.CPU = time.Duration(spent)
 	u.Throttled = time.Duration(readField(filepath.Join(root, "cpu", cgroup, "cpu.stat"), "throttled_time"))
-	u.Memory = less(used, readField(filepath.Join(memory, "memory.stat"), "total_inactive_file"))
+	pages := readText(filepath.Join(memory, "memory.stat"))
+	u.Memory, u.Cache = less(used, field(pages, "total_inactive_file")), field(pages, "total_active_file")
+	u.IO = readField(filepath.Join(root, "blkio", cgroup, "blkio.throttle.io_service_bytes"), "Total")
 	u.MemoryKills = readField(filepath.Join(memory, "memory.oom_control"), "oom_kill")
 	return nil
 }
@@ -77,7 +83,14 @@ func (u *Usage) readVersion2(dir string) error {
 	}
 	u.CPU = time.Duration(field(string(stat), "usage_usec")) * time.Microsecond
 	u.Throttled = time.Duration(field(string(stat), "throttled_usec")) * time.Microsecond
-	u.Memory = less(used, readField(filepath.Join(dir, "memory.stat"), "inactive_file"))
+	pages := readText(filepath.Join(dir, "memory.stat"))
+	u.Memory, u.Cache = less(used, field(pages, "inactive_file")), field(pages, "active_file")
+	for pair := range strings.FieldsSeq(readText(filepath.Join(dir, "io.stat"))) {
+		if key, value, _ := strings.Cut(pair, "="); key == "rbytes" || key == "wbytes" {
+			n, _ := strconv.ParseUint(value, 10, 64) // the kernel writes only numbers
+			u.IO += n
+		}
+	}
 	u.MemoryKills = readField(filepath.Join(dir, "memory.events"), "oom_kill")
 	return nil
 }
@@ -94,12 +107,12 @@ func readNumber(path string) (uint64, error) {
 
 // readField returns the number after a name in a file with lines of the form NAME NUMBER. It
 // returns 0 if the file or the name is missing.
-func readField(path, name string) uint64 {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return 0
-	}
-	return field(string(text), name)
+func readField(path, name string) uint64 { return field(readText(path), name) }
+
+// readText returns the content of a file, or "" if it cannot be read.
+func readText(path string) string {
+	text, _ := os.ReadFile(path)
+	return string(text)
 }
 
 // field returns the number after a name in a text with lines of the form NAME NUMBER. It returns 0

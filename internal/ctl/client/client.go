@@ -89,6 +89,7 @@ type Client struct {
 	Alerts    warrenv1connect.AlertServiceClient
 	Routes    warrenv1connect.RouteServiceClient
 	Logs      warrenv1connect.LogServiceClient
+	History   warrenv1connect.HistoryServiceClient
 	Events    warrenv1connect.EventServiceClient
 	Explain   warrenv1connect.ExplainServiceClient
 	System    warrenv1connect.SystemServiceClient
@@ -155,6 +156,7 @@ func New(o Options) (*Client, error) {
 		Alerts:    warrenv1connect.NewAlertServiceClient(api),
 		Routes:    warrenv1connect.NewRouteServiceClient(api),
 		Logs:      warrenv1connect.NewLogServiceClient(api),
+		History:   warrenv1connect.NewHistoryServiceClient(api),
 		Events:    warrenv1connect.NewEventServiceClient(api),
 		Explain:   warrenv1connect.NewExplainServiceClient(api),
 		System:    warrenv1connect.NewSystemServiceClient(api),

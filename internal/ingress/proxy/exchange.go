@@ -81,7 +81,7 @@ func (x *exchange) header() http.Header { return x.writer.Header() }
 func (x *exchange) writeHeader(status int, size int64) {
 	h := x.header()
 	x.wroteHeader = true
-	x.request.Status = status
+	x.request.Status, x.request.Wait = status, time.Since(x.request.Start)
 	if x.route != nil {
 		setHeaders(h, x.route.responseHeaders)
 	}

@@ -21,6 +21,7 @@ type Request struct {
 	SentBytes     int64 // the body of the response, without the data of upgraded connections
 	Start         time.Time
 	Duration      time.Duration
+	Wait          time.Duration // until the response began; 0 if it never did
 	Retries       int
 	TLS           bool
 	// Stream is set if the request became a WebSocket or another upgraded connection, or if the

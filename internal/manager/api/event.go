@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/manager/history"
 	"github.com/cuemby/warren/internal/manager/queries/events"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/scope"
@@ -22,8 +23,9 @@ const maxEventsPerMessage = 256
 
 // eventService sends events.
 type eventService struct {
-	store *state.Store
-	log   *events.Log
+	store   *state.Store
+	log     *events.Log
+	history *history.History // may be nil
 }
 
 var _ warrenv1connect.EventServiceHandler = (*eventService)(nil)
@@ -49,16 +51,14 @@ func (h *eventService) WatchEvents(ctx context.Context, req *warrenv1.WatchEvent
 	}
 	reader, batch := h.log.Reader(since), maxEventsPerMessage
 	reader.Scope = scope.Of(ctx, h.store.Snapshot())
+	reader.Created = map[string]time.Time{}
+	for _, stack := range reader.Scope.Stacks {
+		reader.Created[stack] = h.store.Snapshot().Stack(stack).GetMeta().GetCreatedAt().AsTime()
+	}
 	if reader.Details = req.GetDetails(); reader.Details {
 		batch = 1 // the labels of one service can fill a large part of a message
 	}
-	// The first message shows the caller that the call was accepted, and that it receives all events
-	// from now on. The headers alone do not: those of a refused stream are the same.
-	first := &warrenv1.WatchEventsResponse{}
-	if all := h.log.Since(); !all.IsZero() {
-		first.RememberedSince = timestamppb.New(all)
-	}
-	if err := stream.Send(first); err != nil {
+	if err := h.sendPast(ctx, req, stream); err != nil {
 		return err
 	}
 	for {
@@ -78,14 +78,35 @@ func (h *eventService) WatchEvents(ctx context.Context, req *warrenv1.WatchEvent
 			}
 			continue
 		}
-		wanted := slices.DeleteFunc(taken, func(e *warrenv1.Event) bool {
-			return !events.Wanted(e, req)
-		})
-		if len(wanted) == 0 {
-			continue
-		}
-		if err := stream.Send(&warrenv1.WatchEventsResponse{Events: wanted}); err != nil {
+		if err := sendWanted(req, stream, taken); err != nil {
 			return err
 		}
 	}
+}
+
+// sendPast sends the first message, and the events that only the history still has.
+func (h *eventService) sendPast(ctx context.Context, req *warrenv1.WatchEventsRequest, stream warrenv1connect.EventServiceWatchEventsServerStream) error {
+	inMemory := h.log.Since()
+	known := inMemory
+	if h.history != nil && req.GetStored() && req.GetSince() != nil && req.GetSince().AsTime().Before(inMemory) {
+		known = h.history.EventsSince(inMemory)
+	}
+	// The first message shows the caller that the call was accepted, and that it receives all events
+	// from now on. The headers alone do not: those of a refused stream are the same.
+	first := &warrenv1.WatchEventsResponse{}
+	if !known.IsZero() {
+		first.RememberedSince = timestamppb.New(known)
+	}
+	if err := stream.Send(first); err != nil || known.Equal(inMemory) {
+		return err
+	}
+	return h.history.Events(ctx, req.GetSince().AsTime(), inMemory, func(page []*warrenv1.Event) error { return sendWanted(req, stream, page) })
+}
+
+func sendWanted(req *warrenv1.WatchEventsRequest, stream warrenv1connect.EventServiceWatchEventsServerStream, all []*warrenv1.Event) error {
+	wanted := slices.DeleteFunc(all, func(e *warrenv1.Event) bool { return !events.Wanted(e, req) })
+	if len(wanted) == 0 {
+		return nil
+	}
+	return stream.Send(&warrenv1.WatchEventsResponse{Events: wanted})
 }

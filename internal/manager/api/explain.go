@@ -10,6 +10,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/cuemby/warren/internal/manager/dispatch/routehealth"
 	"github.com/cuemby/warren/internal/manager/queries/events"
 	"github.com/cuemby/warren/internal/manager/queries/explain"
 	"github.com/cuemby/warren/internal/manager/requests"
@@ -19,6 +20,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests/stackops"
 	"github.com/cuemby/warren/internal/manager/requests/volumeops"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/reason"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -36,6 +38,7 @@ type explainService struct {
 	membership requests.Membership
 	kept       func() iter.Seq2[string, *warrenv1.KeptService]                      // see Options.KeptOutput
 	images     func(state.Snapshot, *warrenv1.Service, time.Time) []*warrenv1.Cause // see Options.ImageCauses
+	load       *routehealth.Worker                                                  // see Options.Routes
 }
 
 var _ warrenv1connect.ExplainServiceHandler = (*explainService)(nil)
@@ -56,6 +59,9 @@ func (h *explainService) Explain(ctx context.Context, req *warrenv1.ExplainReque
 		if removed, refused := h.explainRemoved(ctx, s, req); removed != nil || refused != nil {
 			return removed, refused
 		}
+	}
+	if err == nil && h.load != nil {
+		res.Causes = append(res.Causes, h.load.Causes(s, scope.Of(ctx, s), res)...)
 	}
 	if err == nil && res.GetObject() == warrenv1.EventObject_EVENT_OBJECT_SERVICE {
 		res.Causes = append(res.Causes, h.routes.Causes(ctx, s, s.Service(res.GetId()))...)

@@ -28,6 +28,8 @@ import (
 	"github.com/cuemby/warren/internal/manager/backup/stacks"
 	"github.com/cuemby/warren/internal/manager/dispatch/imagecopies"
 	"github.com/cuemby/warren/internal/manager/dispatch/relay"
+	"github.com/cuemby/warren/internal/manager/dispatch/routehealth"
+	"github.com/cuemby/warren/internal/manager/history"
 	"github.com/cuemby/warren/internal/manager/queries/events"
 	"github.com/cuemby/warren/internal/manager/queries/overview"
 	"github.com/cuemby/warren/internal/manager/requests"
@@ -124,6 +126,10 @@ type Options struct {
 	// The function ImageCauses, which may be nil, explains what is wrong with the copies of a service's
 	// image.
 	ImageCauses func(s state.Snapshot, service *warrenv1.Service, now time.Time) []*warrenv1.Cause
+	// History may be nil.
+	History *history.History
+	// Routes, which may be nil, knows the tasks that overload nodes.
+	Routes *routehealth.Worker
 	// Observer, which may be nil, is notified of every call.
 	Observer Observer
 	// Tracer, which may be nil, is notified of every unary call.
@@ -143,6 +149,9 @@ func New(o Options) (http.Handler, error) {
 	rules := access.NewRules()
 	permission := permission{rules, o.Store}
 	auditLog := audit.New(rules, o.Logger, o.AuditFile)
+	if o.History != nil {
+		auditLog.Recorded = o.History.Called
+	}
 
 	// Every request passes these steps, from top to bottom.
 	entrance := []step{
@@ -182,7 +191,7 @@ func New(o Options) (http.Handler, error) {
 	register(o, plans, &explainService{})
 	register(o, server, &explainService{
 		store: o.Store, log: o.Events, routes: routesHandler(o), membership: o.Membership, plans: plans,
-		kept: o.KeptOutput, images: o.ImageCauses,
+		kept: o.KeptOutput, images: o.ImageCauses, load: o.Routes,
 	})
 
 	answer := through(answers, serve(server))
@@ -333,7 +342,12 @@ func register(o Options, server *connect.Server, explain *explainService) {
 	warrenv1connect.RegisterImageServiceHandler(server, images)
 	warrenv1connect.RegisterOverviewServiceHandler(server, &overview.Handler{Store: o.Store, Membership: o.Membership})
 	warrenv1connect.RegisterAlertServiceHandler(server, &alertops.Handler{Store: o.Store, Write: write, Authority: o.Authority})
-	warrenv1connect.RegisterEventServiceHandler(server, &eventService{store: o.Store, log: o.Events})
+	warrenv1connect.RegisterEventServiceHandler(server, &eventService{store: o.Store, log: o.Events, history: o.History})
+	var past warrenv1connect.HistoryServiceHandler = warrenv1connect.UnimplementedHistoryServiceHandler{}
+	if o.History != nil {
+		past = o.History
+	}
+	warrenv1connect.RegisterHistoryServiceHandler(server, past)
 	warrenv1connect.RegisterSessionServiceHandler(server, o.Sessions)
 	warrenv1connect.RegisterLogServiceHandler(server, o.Logs)
 }

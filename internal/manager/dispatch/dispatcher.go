@@ -46,6 +46,7 @@ type Dispatcher struct {
 	images       *imagesources.Sources
 	mirrors      mirroring.Reports
 	requests     func(node string, counts *warrenv1.RequestCounts) // nil for none
+	heartbeats   func(node string, h *warrenv1.Heartbeat)          // nil for none
 	// alive reports whether a node's agent answers in its current session. If it is nil, each new
 	// session replaces the session before it.
 	alive func(ctx context.Context, node string) bool
@@ -79,6 +80,11 @@ func WithObserver(by Observer) Option {
 // WithRequestCounts sets the function that receives the counts of web requests. It must not block.
 func WithRequestCounts(receive func(node string, counts *warrenv1.RequestCounts)) Option {
 	return func(d *Dispatcher) { d.requests = receive }
+}
+
+// WithHeartbeats sets the function that receives the figures in heartbeats. It must not block.
+func WithHeartbeats(receive func(node string, h *warrenv1.Heartbeat)) Option {
+	return func(d *Dispatcher) { d.heartbeats = receive }
 }
 
 // New returns a dispatcher. It serves sessions while Run is running. Agents that connect shortly

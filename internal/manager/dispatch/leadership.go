@@ -48,6 +48,7 @@ type leadership struct {
 	observer      Observer // nil for none
 	alive         func(ctx context.Context, node string) bool
 	requests      func(node string, counts *warrenv1.RequestCounts) // nil for none
+	heartbeats    func(node string, h *warrenv1.Heartbeat)          // nil for none
 	logger        *slog.Logger
 	peers         encodedPeers
 	services      serviceDigests
@@ -96,7 +97,7 @@ type leadership struct {
 func newLeadership(ctx context.Context, s state.Snapshot, d *Dispatcher) *leadership {
 	l := &leadership{
 		ctx: ctx, store: d.store, proposer: d.proposer, directory: d.directory, openSecret: d.openSecret, observer: d.observer, alive: d.alive, logger: d.logger,
-		nodeWriter: newNodeWriter(d.store, d.proposer, d.logger), senders: throttle.New(sendersAtOnce), requests: d.requests,
+		nodeWriter: newNodeWriter(d.store, d.proposer, d.logger), senders: throttle.New(sendersAtOnce), requests: d.requests, heartbeats: d.heartbeats,
 		began: time.Now(), asked: map[string]struct{}{}, answered: map[string]struct{}{}, vouched: map[string]time.Time{},
 		sessions: map[string]*session{}, audience: audience{}, needed: neededBy{}, peers: encodedPeers{nodes: map[string]encodedPeer{}}, formerly: map[string][]string{}, expected: map[string]chan struct{}{}, disconnected: map[string]time.Time{}, volumes: newVolumeReports(), kept: keptOutput{}, held: heldImages{},
 		addressesDue: make(chan struct{}, 1), nodeConnected: make(chan struct{}, 1), mirrors: &d.mirrors,
@@ -283,6 +284,9 @@ func (l *leadership) receive(s *session, w messageStream, volumes bool) {
 		switch m := m.GetMessage().(type) {
 		case *warrenv1.AttendRequest_Heartbeat:
 			l.receiveClock(s, m.Heartbeat)
+			if l.heartbeats != nil {
+				l.heartbeats(s.node, m.Heartbeat)
+			}
 			if !s.answerHeartbeat() {
 				l.endSession(s, rpc.NewError(connect.CodeUnavailable, errAgentTooSlow), nodeUnknown(time.Now(), errAgentTooSlow.Error()))
 				return

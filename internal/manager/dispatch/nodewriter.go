@@ -332,6 +332,7 @@ func decideNode(s state.Snapshot, id string, e *nodeUpdate, now time.Time) *stat
 			since = e.since
 		}
 		n.Status.State, n.Status.Since, n.Status.Message = e.state, timestamppb.New(since), e.message
+		n.Status.AnsweredAt = nil
 		n.Status.Unreachable, n.Status.Answering = e.unreachable, e.answering
 	})
 	return transaction

@@ -65,6 +65,7 @@ func (u StackUser) CheckRequest(s state.Snapshot, message any) error {
 	case *warrenv1.ListStacksRequest, *warrenv1.ListServicesRequest, *warrenv1.ListSchedulesRequest,
 		*warrenv1.ListSecretsRequest, *warrenv1.ListVolumesRequest, *warrenv1.ListNetworksRequest,
 		*warrenv1.ListAlertsRequest, *warrenv1.WatchEventsRequest, *warrenv1.WatchOverviewRequest,
+		*warrenv1.ListHistoryRequest, *warrenv1.GetFiguresRequest,
 		*warrenv1.ListImagesRequest, *warrenv1.GetImageRequest: // the handlers apply the caller's scope
 		return nil
 	case *warrenv1.ListTasksRequest:

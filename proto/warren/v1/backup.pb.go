@@ -47,7 +47,8 @@ type StackBackup struct {
 	Content string `protobuf:"bytes,10,opt,name=content,proto3" json:"content,omitempty"`
 	// The names of the files in the target with large sent files, by the digests of their blobs.
 	Blobs map[string]string `protobuf:"bytes,11,rep,name=blobs,proto3" json:"blobs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The remaining fields are not stored. The folder with the backup: a path or an s3:// address.
+	// The folder with the backup: a path or an s3:// address. This field, `manager` and `kept` are
+	// not stored in the target.
 	Location string `protobuf:"bytes,12,opt,name=location,proto3" json:"location,omitempty"`
 	// The hostname of the manager whose own disk has the folder.
 	Manager string `protobuf:"bytes,13,opt,name=manager,proto3" json:"manager,omitempty"`
@@ -219,7 +220,8 @@ type BackupPart struct {
 	// Only in plans: the room that the node needs for its local copy, and the room that it has.
 	NeededBytes int64 `protobuf:"varint,13,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
 	FreeBytes   int64 `protobuf:"varint,14,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
-	// The volume stands for a path in Compose files, and had only the files of a deploy.
+	// The volume was created from a bind mount such as `./data`, and contained only the files that a
+	// deploy had sent.
 	Unwritten bool `protobuf:"varint,15,opt,name=unwritten,proto3" json:"unwritten,omitempty"`
 	// node_path is a single file.
 	File          bool `protobuf:"varint,16,opt,name=file,proto3" json:"file,omitempty"`
@@ -369,7 +371,8 @@ func (x *BackupPart) GetFile() bool {
 	return false
 }
 
-// A folder or a bucket with backups, and what opens them. The managers store nothing of it.
+// A folder or a bucket with backups, and the credentials and passphrase to read them. The managers
+// do not store this message.
 type BackupSource struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The same as in ScheduledBackup.
@@ -1245,14 +1248,14 @@ type CopyStackRequest struct {
 	Backup *BackupChoice `protobuf:"bytes,3,opt,name=backup,proto3" json:"backup,omitempty"`
 	// All volumes begin empty.
 	NoData bool `protobuf:"varint,4,opt,name=no_data,json=noData,proto3" json:"no_data,omitempty"`
-	// The copy may exist. It then keeps the settings that the request leaves unset.
+	// Renew the copy if it already exists. The copy keeps the settings that the request leaves unset.
 	Replace bool `protobuf:"varint,5,opt,name=replace,proto3" json:"replace,omitempty"`
 	// Change nothing, and send only the first message.
 	DryRun   bool          `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	Openings *CopyOpenings `protobuf:"bytes,7,opt,name=openings,proto3" json:"openings,omitempty"`
 	// The time after which the copy is removed. 0: never.
 	Expires *durationpb.Duration `protobuf:"bytes,8,opt,name=expires,proto3" json:"expires,omitempty"`
-	// The password of the routes. Default: a random one. The user has the name of the copy.
+	// The password of the routes. Default: a random one. The user name is the name of the copy.
 	Password string `protobuf:"bytes,9,opt,name=password,proto3" json:"password,omitempty"`
 	// The node (name or id) for the data. Default: the managers choose.
 	Node          string `protobuf:"bytes,10,opt,name=node,proto3" json:"node,omitempty"`

@@ -26,7 +26,7 @@ const (
 type BackupMethod int32
 
 const (
-	// In a request to a node: the node chooses one of the next three.
+	// In a request to a node: the node chooses between a snapshot and a local copy.
 	BackupMethod_BACKUP_METHOD_UNSPECIFIED BackupMethod = 0
 	// A snapshot of the file system, made while the writers were frozen.
 	BackupMethod_BACKUP_METHOD_SNAPSHOT BackupMethod = 1

@@ -37,8 +37,8 @@ type StackCopy struct {
 	RouteUser string `protobuf:"bytes,5,opt,name=route_user,json=routeUser,proto3" json:"route_user,omitempty"`
 	// The paths of nodes whose data the copy has in volumes. The value is true for a single file.
 	NodePaths map[string]bool `protobuf:"bytes,6,rep,name=node_paths,json=nodePaths,proto3" json:"node_paths,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// The name of a service of the original that has host access. The copy has the same secrets, so it
-	// is reserved for the same users.
+	// The name of a service of the original that has host access. The copy has the same secrets, so
+	// the copy is restricted to the same users as that service.
 	HostAccessOf string `protobuf:"bytes,7,opt,name=host_access_of,json=hostAccessOf,proto3" json:"host_access_of,omitempty"`
 	// The name of the schedule, if the copy exists only for a rehearsal.
 	Rehearsal     string `protobuf:"bytes,8,opt,name=rehearsal,proto3" json:"rehearsal,omitempty"`
@@ -135,7 +135,7 @@ func (x *StackCopy) GetRehearsal() string {
 // The exceptions from the isolation of a copy.
 type CopyOpenings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The host names of the copy's routes, by those of the original.
+	// Maps host names of the original's routes to the host names that the copy uses instead.
 	Routes map[string]string `protobuf:"bytes,1,rep,name=routes,proto3" json:"routes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Routes need no password, unless the original has an auth service for them.
 	Public *bool `protobuf:"varint,2,opt,name=public,proto3,oneof" json:"public,omitempty"`

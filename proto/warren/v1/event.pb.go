@@ -451,7 +451,9 @@ type WatchEventsRequest struct {
 	// Only events with one of these actions. Empty: all.
 	Actions []string `protobuf:"bytes,9,rep,name=actions,proto3" json:"actions,omitempty"`
 	// Also send the details of each event.
-	Details       bool `protobuf:"varint,10,opt,name=details,proto3" json:"details,omitempty"`
+	Details bool `protobuf:"varint,10,opt,name=details,proto3" json:"details,omitempty"`
+	// Also send the older events from the history. They have no details.
+	Stored        bool `protobuf:"varint,11,opt,name=stored,proto3" json:"stored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -556,6 +558,13 @@ func (x *WatchEventsRequest) GetDetails() bool {
 	return false
 }
 
+func (x *WatchEventsRequest) GetStored() bool {
+	if x != nil {
+		return x.Stored
+	}
+	return false
+}
+
 type WatchEventsResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Events []*Event               `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
@@ -652,7 +661,7 @@ const file_warren_v1_event_proto_rawDesc = "" +
 	"\n" +
 	"oom_killed\x18\x03 \x01(\bR\toomKilled\x129\n" +
 	"\n" +
-	"started_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\"\xbb\x03\n" +
+	"started_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\"\xdd\x03\n" +
 	"\x12WatchEventsRequest\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
 	"\aobjects\x18\x02 \x03(\x0e2\x16.warren.v1.EventObjectR\aobjects\x12\x1b\n" +
@@ -665,7 +674,8 @@ const file_warren_v1_event_proto_rawDesc = "" +
 	"\aactions\x18\t \x03(\tB\x10\xbaH\r\x92\x01\n" +
 	"\x10d\"\x06r\x04\x10\x01\x18@R\aactions\x12\"\n" +
 	"\adetails\x18\n" +
-	" \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\adetails\"\x86\x01\n" +
+	" \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\adetails\x12 \n" +
+	"\x06stored\x18\v \x01(\bB\bҥ\x19\x04\b\x05\x10\x03R\x06stored\"\x86\x01\n" +
 	"\x13WatchEventsResponse\x12(\n" +
 	"\x06events\x18\x01 \x03(\v2\x10.warren.v1.EventR\x06events\x12E\n" +
 	"\x10remembered_since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x0frememberedSince*\x92\x03\n" +

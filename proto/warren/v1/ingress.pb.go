@@ -948,7 +948,9 @@ type AccessLine struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ServiceId string                 `protobuf:"bytes,1,opt,name=service_id,json=serviceId,proto3" json:"service_id,omitempty"`
 	// A JSON object without a newline.
-	Line          []byte `protobuf:"bytes,2,opt,name=line,proto3" json:"line,omitempty"`
+	Line []byte `protobuf:"bytes,2,opt,name=line,proto3" json:"line,omitempty"`
+	// Unset if warren-ingress is older than the history.
+	Outcome       *RequestOutcome `protobuf:"bytes,3,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -993,6 +995,13 @@ func (x *AccessLine) GetServiceId() string {
 func (x *AccessLine) GetLine() []byte {
 	if x != nil {
 		return x.Line
+	}
+	return nil
+}
+
+func (x *AccessLine) GetOutcome() *RequestOutcome {
+	if x != nil {
+		return x.Outcome
 	}
 	return nil
 }
@@ -1305,6 +1314,87 @@ func (*WriteSharedFileResponse) Descriptor() ([]byte, []int) {
 	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{17}
 }
 
+// What the agent needs to count a request.
+type RequestOutcome struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The host name and the path of the route.
+	Route string `protobuf:"bytes,1,opt,name=route,proto3" json:"route,omitempty"`
+	// 499 if the client gave up.
+	Status uint32 `protobuf:"varint,2,opt,name=status,proto3" json:"status,omitempty"`
+	// Microseconds until the response began, or until the client gave up.
+	WaitMicros uint64 `protobuf:"varint,3,opt,name=wait_micros,json=waitMicros,proto3" json:"wait_micros,omitempty"`
+	// Hashes of the client's address, and of the method and path. The path is 0 for the route's front page.
+	Client        uint32 `protobuf:"fixed32,4,opt,name=client,proto3" json:"client,omitempty"`
+	Path          uint32 `protobuf:"fixed32,5,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RequestOutcome) Reset() {
+	*x = RequestOutcome{}
+	mi := &file_warren_v1_ingress_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequestOutcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequestOutcome) ProtoMessage() {}
+
+func (x *RequestOutcome) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_ingress_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequestOutcome.ProtoReflect.Descriptor instead.
+func (*RequestOutcome) Descriptor() ([]byte, []int) {
+	return file_warren_v1_ingress_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *RequestOutcome) GetRoute() string {
+	if x != nil {
+		return x.Route
+	}
+	return ""
+}
+
+func (x *RequestOutcome) GetStatus() uint32 {
+	if x != nil {
+		return x.Status
+	}
+	return 0
+}
+
+func (x *RequestOutcome) GetWaitMicros() uint64 {
+	if x != nil {
+		return x.WaitMicros
+	}
+	return 0
+}
+
+func (x *RequestOutcome) GetClient() uint32 {
+	if x != nil {
+		return x.Client
+	}
+	return 0
+}
+
+func (x *RequestOutcome) GetPath() uint32 {
+	if x != nil {
+		return x.Path
+	}
+	return 0
+}
+
 var File_warren_v1_ingress_proto protoreflect.FileDescriptor
 
 const file_warren_v1_ingress_proto_rawDesc = "" +
@@ -1380,12 +1470,13 @@ const file_warren_v1_ingress_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\"F\n" +
 	"\vAccessLines\x127\n" +
 	"\x05lines\x18\x01 \x03(\v2\x15.warren.v1.AccessLineB\n" +
-	"\xbaH\a\x92\x01\x04\x10\xa0\x8d\x06R\x05lines\"?\n" +
+	"\xbaH\a\x92\x01\x04\x10\xa0\x8d\x06R\x05lines\"~\n" +
 	"\n" +
 	"AccessLine\x12\x1d\n" +
 	"\n" +
 	"service_id\x18\x01 \x01(\tR\tserviceId\x12\x12\n" +
-	"\x04line\x18\x02 \x01(\fR\x04line\"`\n" +
+	"\x04line\x18\x02 \x01(\fR\x04line\x12=\n" +
+	"\aoutcome\x18\x03 \x01(\v2\x19.warren.v1.RequestOutcomeB\bҥ\x19\x04\b\x05\x10\x03R\aoutcome\"`\n" +
 	"\x11CertificateStates\x12K\n" +
 	"\fcertificates\x18\x01 \x03(\v2\x1b.warren.v1.CertificateStateB\n" +
 	"\xbaH\a\x92\x01\x04\x10\xa0\x8d\x06R\fcertificates\"R\n" +
@@ -1404,7 +1495,14 @@ const file_warren_v1_ingress_proto_rawDesc = "" +
 	"\xbaH\ar\x05\x10\x01\x18\x80\bR\x04name\x12&\n" +
 	"\acontent\x18\x02 \x01(\fB\f\xbaH\x06z\x04\x18\x80\xa0\x1f\x80\x01\x01R\acontent\x12\x16\n" +
 	"\x06delete\x18\x03 \x01(\bR\x06delete\"\x19\n" +
-	"\x17WriteSharedFileResponse2\xdc\x01\n" +
+	"\x17WriteSharedFileResponse\"\xb3\x01\n" +
+	"\x0eRequestOutcome\x12\x1c\n" +
+	"\x05route\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x05R\x05route\x12\x1e\n" +
+	"\x06status\x18\x02 \x01(\rB\x06ҥ\x19\x02\b\x05R\x06status\x12'\n" +
+	"\vwait_micros\x18\x03 \x01(\x04B\x06ҥ\x19\x02\b\x05R\n" +
+	"waitMicros\x12\x1e\n" +
+	"\x06client\x18\x04 \x01(\aB\x06ҥ\x19\x02\b\x05R\x06client\x12\x1a\n" +
+	"\x04path\x18\x05 \x01(\aB\x06ҥ\x19\x02\b\x05R\x04path2\xdc\x01\n" +
 	"\x0eIngressService\x12c\n" +
 	"\rAttendIngress\x12\x1f.warren.v1.AttendIngressRequest\x1a .warren.v1.AttendIngressResponse\"\vʥ\x19\a\n" +
 	"\x01\x03 \x01(\x01(\x010\x01\x12e\n" +
@@ -1423,7 +1521,7 @@ func file_warren_v1_ingress_proto_rawDescGZIP() []byte {
 	return file_warren_v1_ingress_proto_rawDescData
 }
 
-var file_warren_v1_ingress_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_warren_v1_ingress_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_warren_v1_ingress_proto_goTypes = []any{
 	(*AttendIngressRequest)(nil),    // 0: warren.v1.AttendIngressRequest
 	(*AttendIngressResponse)(nil),   // 1: warren.v1.AttendIngressResponse
@@ -1443,13 +1541,14 @@ var file_warren_v1_ingress_proto_goTypes = []any{
 	(*RenewedCertificate)(nil),      // 15: warren.v1.RenewedCertificate
 	(*WriteSharedFileRequest)(nil),  // 16: warren.v1.WriteSharedFileRequest
 	(*WriteSharedFileResponse)(nil), // 17: warren.v1.WriteSharedFileResponse
-	nil,                             // 18: warren.v1.WebTask.PortsEntry
-	(*RequestCounts)(nil),           // 19: warren.v1.RequestCounts
-	(*AcmeSettings)(nil),            // 20: warren.v1.AcmeSettings
-	(*Route)(nil),                   // 21: warren.v1.Route
-	(*ComparedRollout)(nil),         // 22: warren.v1.ComparedRollout
-	(*CertificateState)(nil),        // 23: warren.v1.CertificateState
-	(*AuthFailure)(nil),             // 24: warren.v1.AuthFailure
+	(*RequestOutcome)(nil),          // 18: warren.v1.RequestOutcome
+	nil,                             // 19: warren.v1.WebTask.PortsEntry
+	(*RequestCounts)(nil),           // 20: warren.v1.RequestCounts
+	(*AcmeSettings)(nil),            // 21: warren.v1.AcmeSettings
+	(*Route)(nil),                   // 22: warren.v1.Route
+	(*ComparedRollout)(nil),         // 23: warren.v1.ComparedRollout
+	(*CertificateState)(nil),        // 24: warren.v1.CertificateState
+	(*AuthFailure)(nil),             // 25: warren.v1.AuthFailure
 }
 var file_warren_v1_ingress_proto_depIdxs = []int32{
 	2,  // 0: warren.v1.AttendIngressRequest.hello:type_name -> warren.v1.IngressHello
@@ -1457,33 +1556,34 @@ var file_warren_v1_ingress_proto_depIdxs = []int32{
 	10, // 2: warren.v1.AttendIngressRequest.access:type_name -> warren.v1.AccessLines
 	12, // 3: warren.v1.AttendIngressRequest.certificates:type_name -> warren.v1.CertificateStates
 	15, // 4: warren.v1.AttendIngressRequest.renewed:type_name -> warren.v1.RenewedCertificate
-	19, // 5: warren.v1.AttendIngressRequest.requests:type_name -> warren.v1.RequestCounts
+	20, // 5: warren.v1.AttendIngressRequest.requests:type_name -> warren.v1.RequestCounts
 	13, // 6: warren.v1.AttendIngressRequest.auth_failures:type_name -> warren.v1.AuthFailures
 	3,  // 7: warren.v1.AttendIngressResponse.update:type_name -> warren.v1.IngressUpdate
 	14, // 8: warren.v1.AttendIngressResponse.renew:type_name -> warren.v1.RenewCertificate
 	5,  // 9: warren.v1.IngressUpdate.services:type_name -> warren.v1.WebService
 	8,  // 10: warren.v1.IngressUpdate.files:type_name -> warren.v1.SharedFile
 	4,  // 11: warren.v1.IngressUpdate.settings:type_name -> warren.v1.IngressSettings
-	20, // 12: warren.v1.IngressSettings.acme:type_name -> warren.v1.AcmeSettings
+	21, // 12: warren.v1.IngressSettings.acme:type_name -> warren.v1.AcmeSettings
 	5,  // 13: warren.v1.IngressSettings.dashboard:type_name -> warren.v1.WebService
-	21, // 14: warren.v1.WebService.routes:type_name -> warren.v1.Route
+	22, // 14: warren.v1.WebService.routes:type_name -> warren.v1.Route
 	6,  // 15: warren.v1.WebService.groups:type_name -> warren.v1.WebTaskGroup
-	22, // 16: warren.v1.WebService.compared:type_name -> warren.v1.ComparedRollout
+	23, // 16: warren.v1.WebService.compared:type_name -> warren.v1.ComparedRollout
 	7,  // 17: warren.v1.WebTaskGroup.tasks:type_name -> warren.v1.WebTask
-	18, // 18: warren.v1.WebTask.ports:type_name -> warren.v1.WebTask.PortsEntry
+	19, // 18: warren.v1.WebTask.ports:type_name -> warren.v1.WebTask.PortsEntry
 	11, // 19: warren.v1.AccessLines.lines:type_name -> warren.v1.AccessLine
-	23, // 20: warren.v1.CertificateStates.certificates:type_name -> warren.v1.CertificateState
-	24, // 21: warren.v1.AuthFailures.failures:type_name -> warren.v1.AuthFailure
-	23, // 22: warren.v1.RenewedCertificate.certificate:type_name -> warren.v1.CertificateState
-	0,  // 23: warren.v1.IngressService.AttendIngress:input_type -> warren.v1.AttendIngressRequest
-	16, // 24: warren.v1.IngressService.WriteSharedFile:input_type -> warren.v1.WriteSharedFileRequest
-	1,  // 25: warren.v1.IngressService.AttendIngress:output_type -> warren.v1.AttendIngressResponse
-	17, // 26: warren.v1.IngressService.WriteSharedFile:output_type -> warren.v1.WriteSharedFileResponse
-	25, // [25:27] is the sub-list for method output_type
-	23, // [23:25] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	18, // 20: warren.v1.AccessLine.outcome:type_name -> warren.v1.RequestOutcome
+	24, // 21: warren.v1.CertificateStates.certificates:type_name -> warren.v1.CertificateState
+	25, // 22: warren.v1.AuthFailures.failures:type_name -> warren.v1.AuthFailure
+	24, // 23: warren.v1.RenewedCertificate.certificate:type_name -> warren.v1.CertificateState
+	0,  // 24: warren.v1.IngressService.AttendIngress:input_type -> warren.v1.AttendIngressRequest
+	16, // 25: warren.v1.IngressService.WriteSharedFile:input_type -> warren.v1.WriteSharedFileRequest
+	1,  // 26: warren.v1.IngressService.AttendIngress:output_type -> warren.v1.AttendIngressResponse
+	17, // 27: warren.v1.IngressService.WriteSharedFile:output_type -> warren.v1.WriteSharedFileResponse
+	26, // [26:28] is the sub-list for method output_type
+	24, // [24:26] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_ingress_proto_init() }
@@ -1514,7 +1614,7 @@ func file_warren_v1_ingress_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_ingress_proto_rawDesc), len(file_warren_v1_ingress_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -632,7 +632,9 @@ type NodeStatus struct {
 	// For a node that is disconnected: the whole machine shuts down or reboots, not only its agent.
 	ShuttingDown bool `protobuf:"varint,14,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"`
 	// When a fault last ended.
-	FaultEndedAt  *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=fault_ended_at,json=faultEndedAt,proto3" json:"fault_ended_at,omitempty"`
+	FaultEndedAt *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=fault_ended_at,json=faultEndedAt,proto3" json:"fault_ended_at,omitempty"`
+	// For a node that is down: when it has last answered.
+	AnsweredAt    *timestamppb.Timestamp `protobuf:"bytes,16,opt,name=answered_at,json=answeredAt,proto3" json:"answered_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -768,6 +770,13 @@ func (x *NodeStatus) GetShuttingDown() bool {
 func (x *NodeStatus) GetFaultEndedAt() *timestamppb.Timestamp {
 	if x != nil {
 		return x.FaultEndedAt
+	}
+	return nil
+}
+
+func (x *NodeStatus) GetAnsweredAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.AnsweredAt
 	}
 	return nil
 }
@@ -2623,7 +2632,7 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"ipv6_range\x18\x06 \x01(\tB\a\xbaH\x04r\x02\x18+R\tipv6Range\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa4\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xeb\x05\n" +
 	"\n" +
 	"NodeStatus\x12*\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x14.warren.v1.NodeStateR\x05state\x120\n" +
@@ -2641,7 +2650,9 @@ const file_warren_v1_node_proto_rawDesc = "" +
 	"\tanswering\x18\f \x01(\bR\tanswering\x126\n" +
 	"\x06faults\x18\r \x03(\v2\x14.warren.v1.NodeFaultB\bҥ\x19\x04\b\x04\x10\x03R\x06faults\x12-\n" +
 	"\rshutting_down\x18\x0e \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\fshuttingDown\x12J\n" +
-	"\x0efault_ended_at\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampB\bҥ\x19\x04\b\x04\x10\x03R\ffaultEndedAt\"\xfe\x02\n" +
+	"\x0efault_ended_at\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampB\bҥ\x19\x04\b\x04\x10\x03R\ffaultEndedAt\x12E\n" +
+	"\vanswered_at\x18\x10 \x01(\v2\x1a.google.protobuf.TimestampB\bҥ\x19\x04\b\x05\x10\x03R\n" +
+	"answeredAt\"\xfe\x02\n" +
 	"\tNodeFault\x124\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.warren.v1.NodeFaultKindB\x06ҥ\x19\x02\b\x04R\x04kind\x128\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\x05since\x12'\n" +
@@ -2943,55 +2954,56 @@ var file_warren_v1_node_proto_depIdxs = []int32{
 	10, // 13: warren.v1.NodeStatus.received:type_name -> warren.v1.ReceivedSecrets
 	8,  // 14: warren.v1.NodeStatus.faults:type_name -> warren.v1.NodeFault
 	37, // 15: warren.v1.NodeStatus.fault_ended_at:type_name -> google.protobuf.Timestamp
-	1,  // 16: warren.v1.NodeFault.kind:type_name -> warren.v1.NodeFaultKind
-	37, // 17: warren.v1.NodeFault.since:type_name -> google.protobuf.Timestamp
-	39, // 18: warren.v1.NodeFault.clock_offset:type_name -> google.protobuf.Duration
-	11, // 19: warren.v1.ReceivedSecrets.secrets:type_name -> warren.v1.ReceivedSecret
-	37, // 20: warren.v1.NodeCopy.at:type_name -> google.protobuf.Timestamp
-	15, // 21: warren.v1.NodeFacts.resources:type_name -> warren.v1.Resources
-	33, // 22: warren.v1.NodeFacts.engine_labels:type_name -> warren.v1.NodeFacts.EngineLabelsEntry
-	3,  // 23: warren.v1.NodeFacts.features:type_name -> warren.v1.AgentFeature
-	40, // 24: warren.v1.NodeFacts.overdue_certificates:type_name -> warren.v1.CertificateState
-	9,  // 25: warren.v1.NodeFacts.file_systems:type_name -> warren.v1.NodeFileSystem
-	41, // 26: warren.v1.NodeFacts.auth_failures:type_name -> warren.v1.AuthFailure
-	42, // 27: warren.v1.NodeFacts.subnets:type_name -> warren.v1.NodeSubnet
-	43, // 28: warren.v1.NodeFacts.floating_addresses:type_name -> warren.v1.AddressReport
-	44, // 29: warren.v1.NodeFacts.mirrors:type_name -> warren.v1.MirrorSupport
-	34, // 30: warren.v1.Resources.devices:type_name -> warren.v1.Resources.DevicesEntry
-	5,  // 31: warren.v1.MarkIngressNodesResponse.nodes:type_name -> warren.v1.Node
-	5,  // 32: warren.v1.RevokeNodesResponse.nodes:type_name -> warren.v1.Node
-	20, // 33: warren.v1.RevokeNodesResponse.secrets:type_name -> warren.v1.ExposedSecret
-	45, // 34: warren.v1.ExposedSecret.kind:type_name -> warren.v1.SecretKind
-	23, // 35: warren.v1.ListNodesResponse.nodes:type_name -> warren.v1.NodeEntry
-	5,  // 36: warren.v1.NodeEntry.node:type_name -> warren.v1.Node
-	15, // 37: warren.v1.NodeEntry.reserved:type_name -> warren.v1.Resources
-	4,  // 38: warren.v1.NodeEntry.ingress:type_name -> warren.v1.IngressMark
-	46, // 39: warren.v1.NodeEntry.condition:type_name -> warren.v1.Condition
-	23, // 40: warren.v1.GetNodeResponse.entry:type_name -> warren.v1.NodeEntry
-	47, // 41: warren.v1.GetNodePeersResponse.peers:type_name -> warren.v1.OverlayPeer
-	6,  // 42: warren.v1.UpdateNodeRequest.spec:type_name -> warren.v1.NodeSpec
-	39, // 43: warren.v1.UpdateNodeRequest.drain_within:type_name -> google.protobuf.Duration
-	5,  // 44: warren.v1.UpdateNodeResponse.node:type_name -> warren.v1.Node
-	5,  // 45: warren.v1.DeleteNodeResponse.node:type_name -> warren.v1.Node
-	21, // 46: warren.v1.NodeService.ListNodes:input_type -> warren.v1.ListNodesRequest
-	24, // 47: warren.v1.NodeService.GetNode:input_type -> warren.v1.GetNodeRequest
-	26, // 48: warren.v1.NodeService.GetNodePeers:input_type -> warren.v1.GetNodePeersRequest
-	28, // 49: warren.v1.NodeService.UpdateNode:input_type -> warren.v1.UpdateNodeRequest
-	16, // 50: warren.v1.NodeService.MarkIngressNodes:input_type -> warren.v1.MarkIngressNodesRequest
-	18, // 51: warren.v1.NodeService.RevokeNodes:input_type -> warren.v1.RevokeNodesRequest
-	30, // 52: warren.v1.NodeService.DeleteNode:input_type -> warren.v1.DeleteNodeRequest
-	22, // 53: warren.v1.NodeService.ListNodes:output_type -> warren.v1.ListNodesResponse
-	25, // 54: warren.v1.NodeService.GetNode:output_type -> warren.v1.GetNodeResponse
-	27, // 55: warren.v1.NodeService.GetNodePeers:output_type -> warren.v1.GetNodePeersResponse
-	29, // 56: warren.v1.NodeService.UpdateNode:output_type -> warren.v1.UpdateNodeResponse
-	17, // 57: warren.v1.NodeService.MarkIngressNodes:output_type -> warren.v1.MarkIngressNodesResponse
-	19, // 58: warren.v1.NodeService.RevokeNodes:output_type -> warren.v1.RevokeNodesResponse
-	31, // 59: warren.v1.NodeService.DeleteNode:output_type -> warren.v1.DeleteNodeResponse
-	53, // [53:60] is the sub-list for method output_type
-	46, // [46:53] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	37, // 16: warren.v1.NodeStatus.answered_at:type_name -> google.protobuf.Timestamp
+	1,  // 17: warren.v1.NodeFault.kind:type_name -> warren.v1.NodeFaultKind
+	37, // 18: warren.v1.NodeFault.since:type_name -> google.protobuf.Timestamp
+	39, // 19: warren.v1.NodeFault.clock_offset:type_name -> google.protobuf.Duration
+	11, // 20: warren.v1.ReceivedSecrets.secrets:type_name -> warren.v1.ReceivedSecret
+	37, // 21: warren.v1.NodeCopy.at:type_name -> google.protobuf.Timestamp
+	15, // 22: warren.v1.NodeFacts.resources:type_name -> warren.v1.Resources
+	33, // 23: warren.v1.NodeFacts.engine_labels:type_name -> warren.v1.NodeFacts.EngineLabelsEntry
+	3,  // 24: warren.v1.NodeFacts.features:type_name -> warren.v1.AgentFeature
+	40, // 25: warren.v1.NodeFacts.overdue_certificates:type_name -> warren.v1.CertificateState
+	9,  // 26: warren.v1.NodeFacts.file_systems:type_name -> warren.v1.NodeFileSystem
+	41, // 27: warren.v1.NodeFacts.auth_failures:type_name -> warren.v1.AuthFailure
+	42, // 28: warren.v1.NodeFacts.subnets:type_name -> warren.v1.NodeSubnet
+	43, // 29: warren.v1.NodeFacts.floating_addresses:type_name -> warren.v1.AddressReport
+	44, // 30: warren.v1.NodeFacts.mirrors:type_name -> warren.v1.MirrorSupport
+	34, // 31: warren.v1.Resources.devices:type_name -> warren.v1.Resources.DevicesEntry
+	5,  // 32: warren.v1.MarkIngressNodesResponse.nodes:type_name -> warren.v1.Node
+	5,  // 33: warren.v1.RevokeNodesResponse.nodes:type_name -> warren.v1.Node
+	20, // 34: warren.v1.RevokeNodesResponse.secrets:type_name -> warren.v1.ExposedSecret
+	45, // 35: warren.v1.ExposedSecret.kind:type_name -> warren.v1.SecretKind
+	23, // 36: warren.v1.ListNodesResponse.nodes:type_name -> warren.v1.NodeEntry
+	5,  // 37: warren.v1.NodeEntry.node:type_name -> warren.v1.Node
+	15, // 38: warren.v1.NodeEntry.reserved:type_name -> warren.v1.Resources
+	4,  // 39: warren.v1.NodeEntry.ingress:type_name -> warren.v1.IngressMark
+	46, // 40: warren.v1.NodeEntry.condition:type_name -> warren.v1.Condition
+	23, // 41: warren.v1.GetNodeResponse.entry:type_name -> warren.v1.NodeEntry
+	47, // 42: warren.v1.GetNodePeersResponse.peers:type_name -> warren.v1.OverlayPeer
+	6,  // 43: warren.v1.UpdateNodeRequest.spec:type_name -> warren.v1.NodeSpec
+	39, // 44: warren.v1.UpdateNodeRequest.drain_within:type_name -> google.protobuf.Duration
+	5,  // 45: warren.v1.UpdateNodeResponse.node:type_name -> warren.v1.Node
+	5,  // 46: warren.v1.DeleteNodeResponse.node:type_name -> warren.v1.Node
+	21, // 47: warren.v1.NodeService.ListNodes:input_type -> warren.v1.ListNodesRequest
+	24, // 48: warren.v1.NodeService.GetNode:input_type -> warren.v1.GetNodeRequest
+	26, // 49: warren.v1.NodeService.GetNodePeers:input_type -> warren.v1.GetNodePeersRequest
+	28, // 50: warren.v1.NodeService.UpdateNode:input_type -> warren.v1.UpdateNodeRequest
+	16, // 51: warren.v1.NodeService.MarkIngressNodes:input_type -> warren.v1.MarkIngressNodesRequest
+	18, // 52: warren.v1.NodeService.RevokeNodes:input_type -> warren.v1.RevokeNodesRequest
+	30, // 53: warren.v1.NodeService.DeleteNode:input_type -> warren.v1.DeleteNodeRequest
+	22, // 54: warren.v1.NodeService.ListNodes:output_type -> warren.v1.ListNodesResponse
+	25, // 55: warren.v1.NodeService.GetNode:output_type -> warren.v1.GetNodeResponse
+	27, // 56: warren.v1.NodeService.GetNodePeers:output_type -> warren.v1.GetNodePeersResponse
+	29, // 57: warren.v1.NodeService.UpdateNode:output_type -> warren.v1.UpdateNodeResponse
+	17, // 58: warren.v1.NodeService.MarkIngressNodes:output_type -> warren.v1.MarkIngressNodesResponse
+	19, // 59: warren.v1.NodeService.RevokeNodes:output_type -> warren.v1.RevokeNodesResponse
+	31, // 60: warren.v1.NodeService.DeleteNode:output_type -> warren.v1.DeleteNodeResponse
+	54, // [54:61] is the sub-list for method output_type
+	47, // [47:54] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_node_proto_init() }

@@ -652,7 +652,9 @@ type Service struct {
 	// The latest 20 changes of the revision, oldest first. The last one is the current change. In the
 	// response to a write that has changed the revision, it is the change of this write. Empty before
 	// format 5.
-	Changes       []*ServiceChange `protobuf:"bytes,25,rep,name=changes,proto3" json:"changes,omitempty"`
+	Changes []*ServiceChange `protobuf:"bytes,25,rep,name=changes,proto3" json:"changes,omitempty"`
+	// Set while the clients of a route get no answers. It affects only the condition and alerts.
+	Outage        *RouteOutage `protobuf:"bytes,26,opt,name=outage,proto3" json:"outage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -858,6 +860,13 @@ func (x *Service) GetMaintenance() *Maintenance {
 func (x *Service) GetChanges() []*ServiceChange {
 	if x != nil {
 		return x.Changes
+	}
+	return nil
+}
+
+func (x *Service) GetOutage() *RouteOutage {
+	if x != nil {
+		return x.Outage
 	}
 	return nil
 }
@@ -5281,7 +5290,7 @@ var File_warren_v1_service_proto protoreflect.FileDescriptor
 
 const file_warren_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/service.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x16warren/v1/change.proto\x1a\x1awarren/v1/comparison.proto\x1a\x19warren/v1/condition.proto\x1a\x19warren/v1/container.proto\x1a\x1awarren/v1/dependency.proto\x1a\x13warren/v1/job.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x15warren/v1/since.proto\x1a\x14warren/v1/task.proto\"\xab\t\n" +
+	"\x17warren/v1/service.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x16warren/v1/change.proto\x1a\x1awarren/v1/comparison.proto\x1a\x19warren/v1/condition.proto\x1a\x19warren/v1/container.proto\x1a\x1awarren/v1/dependency.proto\x1a\x13warren/v1/job.proto\x1a\x14warren/v1/load.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x15warren/v1/since.proto\x1a\x14warren/v1/task.proto\"\xe5\t\n" +
 	"\aService\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12*\n" +
 	"\x04spec\x18\x02 \x01(\v2\x16.warren.v1.ServiceSpecR\x04spec\x12\x1a\n" +
@@ -5311,7 +5320,8 @@ const file_warren_v1_service_proto_rawDesc = "" +
 	"\x0fchecks_requests\x18\x16 \x01(\bB\bҥ\x19\x04\b\x04\x10\x03R\x0echecksRequests\x12U\n" +
 	"\x12request_comparison\x18\x17 \x01(\v2\x1c.warren.v1.RequestComparisonB\bҥ\x19\x04\b\x04\x10\x03R\x11requestComparison\x12U\n" +
 	"\vmaintenance\x18\x18 \x01(\v2\x16.warren.v1.MaintenanceB\x1bҥ\x19\x17\b\x04\x10\x01\x1a\x11maintenance pagesR\vmaintenance\x12S\n" +
-	"\achanges\x18\x19 \x03(\v2\x18.warren.v1.ServiceChangeB\x1fҥ\x19\x1b\b\x05\x10\x01\x1a\x15the record of changesR\achanges\"\xe6\x03\n" +
+	"\achanges\x18\x19 \x03(\v2\x18.warren.v1.ServiceChangeB\x1fҥ\x19\x1b\b\x05\x10\x01\x1a\x15the record of changesR\achanges\x128\n" +
+	"\x06outage\x18\x1a \x01(\v2\x16.warren.v1.RouteOutageB\bҥ\x19\x04\b\x05\x10\x03R\x06outage\"\xe6\x03\n" +
 	"\fImageUpdates\x12+\n" +
 	"\x05newer\x18\x01 \x03(\v2\x15.warren.v1.NewerImageR\x05newer\x12#\n" +
 	"\rchecked_image\x18\x02 \x01(\tR\fcheckedImage\x12\x14\n" +
@@ -5847,22 +5857,23 @@ var file_warren_v1_service_proto_goTypes = []any{
 	(*RequestComparison)(nil),        // 77: warren.v1.RequestComparison
 	(*Maintenance)(nil),              // 78: warren.v1.Maintenance
 	(*ServiceChange)(nil),            // 79: warren.v1.ServiceChange
-	(*timestamppb.Timestamp)(nil),    // 80: google.protobuf.Timestamp
-	(*Route)(nil),                    // 81: warren.v1.Route
-	(*Reason)(nil),                   // 82: warren.v1.Reason
-	(Protocol)(0),                    // 83: warren.v1.Protocol
-	(*ReplicatedJobMode)(nil),        // 84: warren.v1.ReplicatedJobMode
-	(*GlobalJobMode)(nil),            // 85: warren.v1.GlobalJobMode
-	(*TaskSpec)(nil),                 // 86: warren.v1.TaskSpec
-	(*Dependency)(nil),               // 87: warren.v1.Dependency
-	(*JobPolicy)(nil),                // 88: warren.v1.JobPolicy
-	(*SharedAuth)(nil),               // 89: warren.v1.SharedAuth
-	(*durationpb.Duration)(nil),      // 90: google.protobuf.Duration
-	(*PortSpec)(nil),                 // 91: warren.v1.PortSpec
-	(RequestCheck)(0),                // 92: warren.v1.RequestCheck
-	(*StepProgress)(nil),             // 93: warren.v1.StepProgress
-	(TaskState)(0),                   // 94: warren.v1.TaskState
-	(*Condition)(nil),                // 95: warren.v1.Condition
+	(*RouteOutage)(nil),              // 80: warren.v1.RouteOutage
+	(*timestamppb.Timestamp)(nil),    // 81: google.protobuf.Timestamp
+	(*Route)(nil),                    // 82: warren.v1.Route
+	(*Reason)(nil),                   // 83: warren.v1.Reason
+	(Protocol)(0),                    // 84: warren.v1.Protocol
+	(*ReplicatedJobMode)(nil),        // 85: warren.v1.ReplicatedJobMode
+	(*GlobalJobMode)(nil),            // 86: warren.v1.GlobalJobMode
+	(*TaskSpec)(nil),                 // 87: warren.v1.TaskSpec
+	(*Dependency)(nil),               // 88: warren.v1.Dependency
+	(*JobPolicy)(nil),                // 89: warren.v1.JobPolicy
+	(*SharedAuth)(nil),               // 90: warren.v1.SharedAuth
+	(*durationpb.Duration)(nil),      // 91: google.protobuf.Duration
+	(*PortSpec)(nil),                 // 92: warren.v1.PortSpec
+	(RequestCheck)(0),                // 93: warren.v1.RequestCheck
+	(*StepProgress)(nil),             // 94: warren.v1.StepProgress
+	(TaskState)(0),                   // 95: warren.v1.TaskState
+	(*Condition)(nil),                // 96: warren.v1.Condition
 }
 var file_warren_v1_service_proto_depIdxs = []int32{
 	74,  // 0: warren.v1.Service.meta:type_name -> warren.v1.Meta
@@ -5877,147 +5888,148 @@ var file_warren_v1_service_proto_depIdxs = []int32{
 	77,  // 9: warren.v1.Service.request_comparison:type_name -> warren.v1.RequestComparison
 	78,  // 10: warren.v1.Service.maintenance:type_name -> warren.v1.Maintenance
 	79,  // 11: warren.v1.Service.changes:type_name -> warren.v1.ServiceChange
-	12,  // 12: warren.v1.ImageUpdates.newer:type_name -> warren.v1.NewerImage
-	13,  // 13: warren.v1.ImageUpdates.failed:type_name -> warren.v1.FailedImage
-	12,  // 14: warren.v1.ImageUpdates.current:type_name -> warren.v1.NewerImage
-	80,  // 15: warren.v1.ImageUpdates.outdated_since:type_name -> google.protobuf.Timestamp
-	11,  // 16: warren.v1.ImageUpdates.check_obstacle:type_name -> warren.v1.UpdateObstacle
-	11,  // 17: warren.v1.ImageUpdates.install_obstacle:type_name -> warren.v1.UpdateObstacle
-	0,   // 18: warren.v1.UpdateObstacle.code:type_name -> warren.v1.UpdateObstacleCode
-	80,  // 19: warren.v1.UpdateObstacle.since:type_name -> google.protobuf.Timestamp
-	80,  // 20: warren.v1.UpdateObstacle.until:type_name -> google.protobuf.Timestamp
-	80,  // 21: warren.v1.UpdateObstacle.alert_at:type_name -> google.protobuf.Timestamp
-	80,  // 22: warren.v1.NewerImage.built_at:type_name -> google.protobuf.Timestamp
-	80,  // 23: warren.v1.NewerImage.found_at:type_name -> google.protobuf.Timestamp
-	72,  // 24: warren.v1.NewerImage.platform_digests:type_name -> warren.v1.NewerImage.PlatformDigestsEntry
-	80,  // 25: warren.v1.FailedImage.at:type_name -> google.protobuf.Timestamp
-	20,  // 26: warren.v1.RevisionPorts.ports:type_name -> warren.v1.PublishedPort
-	81,  // 27: warren.v1.RevisionPorts.routes:type_name -> warren.v1.Route
-	1,   // 28: warren.v1.Rollout.state:type_name -> warren.v1.RolloutState
-	80,  // 29: warren.v1.Rollout.started_at:type_name -> google.protobuf.Timestamp
-	80,  // 30: warren.v1.Rollout.since:type_name -> google.protobuf.Timestamp
-	80,  // 31: warren.v1.Rollout.advanced_at:type_name -> google.protobuf.Timestamp
-	80,  // 32: warren.v1.Rollout.step_since:type_name -> google.protobuf.Timestamp
-	80,  // 33: warren.v1.Rollout.keep_until:type_name -> google.protobuf.Timestamp
-	82,  // 34: warren.v1.Rollout.reason:type_name -> warren.v1.Reason
-	80,  // 35: warren.v1.Rollout.missing_since:type_name -> google.protobuf.Timestamp
-	16,  // 36: warren.v1.Rollout.awaited:type_name -> warren.v1.AwaitedService
-	18,  // 37: warren.v1.RolloutOrders.overrides:type_name -> warren.v1.RolloutOverrides
-	80,  // 38: warren.v1.RolloutOrders.accepted_rollback:type_name -> google.protobuf.Timestamp
-	20,  // 39: warren.v1.ServiceEndpoint.ports:type_name -> warren.v1.PublishedPort
-	83,  // 40: warren.v1.PublishedPort.protocol:type_name -> warren.v1.Protocol
-	73,  // 41: warren.v1.ServiceSpec.labels:type_name -> warren.v1.ServiceSpec.LabelsEntry
-	27,  // 42: warren.v1.ServiceSpec.replicated:type_name -> warren.v1.ReplicatedMode
-	28,  // 43: warren.v1.ServiceSpec.global:type_name -> warren.v1.GlobalMode
-	84,  // 44: warren.v1.ServiceSpec.replicated_job:type_name -> warren.v1.ReplicatedJobMode
-	85,  // 45: warren.v1.ServiceSpec.global_job:type_name -> warren.v1.GlobalJobMode
-	86,  // 46: warren.v1.ServiceSpec.task:type_name -> warren.v1.TaskSpec
-	29,  // 47: warren.v1.ServiceSpec.placement:type_name -> warren.v1.Placement
-	30,  // 48: warren.v1.ServiceSpec.update:type_name -> warren.v1.UpdatePolicy
-	25,  // 49: warren.v1.ServiceSpec.networks:type_name -> warren.v1.NetworkAttachment
-	26,  // 50: warren.v1.ServiceSpec.endpoint:type_name -> warren.v1.EndpointSpec
-	30,  // 51: warren.v1.ServiceSpec.rollback:type_name -> warren.v1.UpdatePolicy
-	24,  // 52: warren.v1.ServiceSpec.node_loss:type_name -> warren.v1.NodeLossPolicy
-	87,  // 53: warren.v1.ServiceSpec.depends_on:type_name -> warren.v1.Dependency
-	88,  // 54: warren.v1.ServiceSpec.job:type_name -> warren.v1.JobPolicy
-	81,  // 55: warren.v1.ServiceSpec.routes:type_name -> warren.v1.Route
-	23,  // 56: warren.v1.ServiceSpec.auto_update:type_name -> warren.v1.AutoUpdate
-	89,  // 57: warren.v1.ServiceSpec.shared_auths:type_name -> warren.v1.SharedAuth
-	22,  // 58: warren.v1.ServiceSpec.backup:type_name -> warren.v1.ServiceBackup
-	2,   // 59: warren.v1.AutoUpdate.level:type_name -> warren.v1.AutoUpdateLevel
-	90,  // 60: warren.v1.AutoUpdate.min_age:type_name -> google.protobuf.Duration
-	3,   // 61: warren.v1.NodeLossPolicy.action:type_name -> warren.v1.NodeLossAction
-	90,  // 62: warren.v1.NodeLossPolicy.wait:type_name -> google.protobuf.Duration
-	4,   // 63: warren.v1.EndpointSpec.mode:type_name -> warren.v1.EndpointMode
-	91,  // 64: warren.v1.EndpointSpec.ports:type_name -> warren.v1.PortSpec
-	90,  // 65: warren.v1.UpdatePolicy.delay:type_name -> google.protobuf.Duration
-	7,   // 66: warren.v1.UpdatePolicy.order:type_name -> warren.v1.UpdateOrder
-	90,  // 67: warren.v1.UpdatePolicy.monitor:type_name -> google.protobuf.Duration
-	5,   // 68: warren.v1.UpdatePolicy.failure_action:type_name -> warren.v1.FailureAction
-	90,  // 69: warren.v1.UpdatePolicy.progress_deadline:type_name -> google.protobuf.Duration
-	6,   // 70: warren.v1.UpdatePolicy.strategy:type_name -> warren.v1.RolloutStrategy
-	31,  // 71: warren.v1.UpdatePolicy.canary:type_name -> warren.v1.CanaryStep
-	90,  // 72: warren.v1.UpdatePolicy.keep:type_name -> google.protobuf.Duration
-	92,  // 73: warren.v1.UpdatePolicy.request_check:type_name -> warren.v1.RequestCheck
-	90,  // 74: warren.v1.CanaryStep.hold:type_name -> google.protobuf.Duration
-	74,  // 75: warren.v1.Revision.meta:type_name -> warren.v1.Meta
-	86,  // 76: warren.v1.Revision.task:type_name -> warren.v1.TaskSpec
-	33,  // 77: warren.v1.Revision.outcome:type_name -> warren.v1.RolloutOutcome
-	93,  // 78: warren.v1.Revision.steps:type_name -> warren.v1.StepProgress
-	1,   // 79: warren.v1.RolloutOutcome.state:type_name -> warren.v1.RolloutState
-	80,  // 80: warren.v1.RolloutOutcome.at:type_name -> google.protobuf.Timestamp
-	80,  // 81: warren.v1.ServiceProgress.reason_at:type_name -> google.protobuf.Timestamp
-	35,  // 82: warren.v1.ServiceProgress.slots:type_name -> warren.v1.SlotProgress
-	82,  // 83: warren.v1.ServiceProgress.reason_details:type_name -> warren.v1.Reason
-	82,  // 84: warren.v1.ServiceProgress.stuck_reason:type_name -> warren.v1.Reason
-	80,  // 85: warren.v1.ServiceProgress.stuck_at:type_name -> google.protobuf.Timestamp
-	94,  // 86: warren.v1.SlotProgress.state:type_name -> warren.v1.TaskState
-	9,   // 87: warren.v1.ServiceEntry.service:type_name -> warren.v1.Service
-	34,  // 88: warren.v1.ServiceEntry.progress:type_name -> warren.v1.ServiceProgress
-	95,  // 89: warren.v1.ServiceEntry.condition:type_name -> warren.v1.Condition
-	21,  // 90: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	9,   // 91: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
-	36,  // 92: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
-	36,  // 93: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
-	21,  // 94: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
-	18,  // 95: warren.v1.UpdateServiceRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	9,   // 96: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
-	45,  // 97: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
-	46,  // 98: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
-	8,   // 99: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
-	9,   // 100: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
-	51,  // 101: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
-	32,  // 102: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
-	9,   // 103: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
-	18,  // 104: warren.v1.ResumeRolloutRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	9,   // 105: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
-	9,   // 106: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
-	9,   // 107: warren.v1.AcceptRollbackResponse.service:type_name -> warren.v1.Service
-	9,   // 108: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
-	9,   // 109: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
-	9,   // 110: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
-	9,   // 111: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
-	9,   // 112: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
-	9,   // 113: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
-	34,  // 114: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
-	95,  // 115: warren.v1.WatchServiceResponse.condition:type_name -> warren.v1.Condition
-	37,  // 116: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
-	39,  // 117: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
-	41,  // 118: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
-	43,  // 119: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
-	66,  // 120: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
-	68,  // 121: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
-	47,  // 122: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
-	49,  // 123: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
-	52,  // 124: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
-	54,  // 125: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
-	56,  // 126: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
-	58,  // 127: warren.v1.ServiceService.AcceptRollback:input_type -> warren.v1.AcceptRollbackRequest
-	60,  // 128: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
-	62,  // 129: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
-	64,  // 130: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
-	70,  // 131: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
-	38,  // 132: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
-	40,  // 133: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
-	42,  // 134: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
-	44,  // 135: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
-	67,  // 136: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
-	69,  // 137: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
-	48,  // 138: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
-	50,  // 139: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
-	53,  // 140: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
-	55,  // 141: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
-	57,  // 142: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
-	59,  // 143: warren.v1.ServiceService.AcceptRollback:output_type -> warren.v1.AcceptRollbackResponse
-	61,  // 144: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
-	63,  // 145: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
-	65,  // 146: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
-	71,  // 147: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
-	132, // [132:148] is the sub-list for method output_type
-	116, // [116:132] is the sub-list for method input_type
-	116, // [116:116] is the sub-list for extension type_name
-	116, // [116:116] is the sub-list for extension extendee
-	0,   // [0:116] is the sub-list for field type_name
+	80,  // 12: warren.v1.Service.outage:type_name -> warren.v1.RouteOutage
+	12,  // 13: warren.v1.ImageUpdates.newer:type_name -> warren.v1.NewerImage
+	13,  // 14: warren.v1.ImageUpdates.failed:type_name -> warren.v1.FailedImage
+	12,  // 15: warren.v1.ImageUpdates.current:type_name -> warren.v1.NewerImage
+	81,  // 16: warren.v1.ImageUpdates.outdated_since:type_name -> google.protobuf.Timestamp
+	11,  // 17: warren.v1.ImageUpdates.check_obstacle:type_name -> warren.v1.UpdateObstacle
+	11,  // 18: warren.v1.ImageUpdates.install_obstacle:type_name -> warren.v1.UpdateObstacle
+	0,   // 19: warren.v1.UpdateObstacle.code:type_name -> warren.v1.UpdateObstacleCode
+	81,  // 20: warren.v1.UpdateObstacle.since:type_name -> google.protobuf.Timestamp
+	81,  // 21: warren.v1.UpdateObstacle.until:type_name -> google.protobuf.Timestamp
+	81,  // 22: warren.v1.UpdateObstacle.alert_at:type_name -> google.protobuf.Timestamp
+	81,  // 23: warren.v1.NewerImage.built_at:type_name -> google.protobuf.Timestamp
+	81,  // 24: warren.v1.NewerImage.found_at:type_name -> google.protobuf.Timestamp
+	72,  // 25: warren.v1.NewerImage.platform_digests:type_name -> warren.v1.NewerImage.PlatformDigestsEntry
+	81,  // 26: warren.v1.FailedImage.at:type_name -> google.protobuf.Timestamp
+	20,  // 27: warren.v1.RevisionPorts.ports:type_name -> warren.v1.PublishedPort
+	82,  // 28: warren.v1.RevisionPorts.routes:type_name -> warren.v1.Route
+	1,   // 29: warren.v1.Rollout.state:type_name -> warren.v1.RolloutState
+	81,  // 30: warren.v1.Rollout.started_at:type_name -> google.protobuf.Timestamp
+	81,  // 31: warren.v1.Rollout.since:type_name -> google.protobuf.Timestamp
+	81,  // 32: warren.v1.Rollout.advanced_at:type_name -> google.protobuf.Timestamp
+	81,  // 33: warren.v1.Rollout.step_since:type_name -> google.protobuf.Timestamp
+	81,  // 34: warren.v1.Rollout.keep_until:type_name -> google.protobuf.Timestamp
+	83,  // 35: warren.v1.Rollout.reason:type_name -> warren.v1.Reason
+	81,  // 36: warren.v1.Rollout.missing_since:type_name -> google.protobuf.Timestamp
+	16,  // 37: warren.v1.Rollout.awaited:type_name -> warren.v1.AwaitedService
+	18,  // 38: warren.v1.RolloutOrders.overrides:type_name -> warren.v1.RolloutOverrides
+	81,  // 39: warren.v1.RolloutOrders.accepted_rollback:type_name -> google.protobuf.Timestamp
+	20,  // 40: warren.v1.ServiceEndpoint.ports:type_name -> warren.v1.PublishedPort
+	84,  // 41: warren.v1.PublishedPort.protocol:type_name -> warren.v1.Protocol
+	73,  // 42: warren.v1.ServiceSpec.labels:type_name -> warren.v1.ServiceSpec.LabelsEntry
+	27,  // 43: warren.v1.ServiceSpec.replicated:type_name -> warren.v1.ReplicatedMode
+	28,  // 44: warren.v1.ServiceSpec.global:type_name -> warren.v1.GlobalMode
+	85,  // 45: warren.v1.ServiceSpec.replicated_job:type_name -> warren.v1.ReplicatedJobMode
+	86,  // 46: warren.v1.ServiceSpec.global_job:type_name -> warren.v1.GlobalJobMode
+	87,  // 47: warren.v1.ServiceSpec.task:type_name -> warren.v1.TaskSpec
+	29,  // 48: warren.v1.ServiceSpec.placement:type_name -> warren.v1.Placement
+	30,  // 49: warren.v1.ServiceSpec.update:type_name -> warren.v1.UpdatePolicy
+	25,  // 50: warren.v1.ServiceSpec.networks:type_name -> warren.v1.NetworkAttachment
+	26,  // 51: warren.v1.ServiceSpec.endpoint:type_name -> warren.v1.EndpointSpec
+	30,  // 52: warren.v1.ServiceSpec.rollback:type_name -> warren.v1.UpdatePolicy
+	24,  // 53: warren.v1.ServiceSpec.node_loss:type_name -> warren.v1.NodeLossPolicy
+	88,  // 54: warren.v1.ServiceSpec.depends_on:type_name -> warren.v1.Dependency
+	89,  // 55: warren.v1.ServiceSpec.job:type_name -> warren.v1.JobPolicy
+	82,  // 56: warren.v1.ServiceSpec.routes:type_name -> warren.v1.Route
+	23,  // 57: warren.v1.ServiceSpec.auto_update:type_name -> warren.v1.AutoUpdate
+	90,  // 58: warren.v1.ServiceSpec.shared_auths:type_name -> warren.v1.SharedAuth
+	22,  // 59: warren.v1.ServiceSpec.backup:type_name -> warren.v1.ServiceBackup
+	2,   // 60: warren.v1.AutoUpdate.level:type_name -> warren.v1.AutoUpdateLevel
+	91,  // 61: warren.v1.AutoUpdate.min_age:type_name -> google.protobuf.Duration
+	3,   // 62: warren.v1.NodeLossPolicy.action:type_name -> warren.v1.NodeLossAction
+	91,  // 63: warren.v1.NodeLossPolicy.wait:type_name -> google.protobuf.Duration
+	4,   // 64: warren.v1.EndpointSpec.mode:type_name -> warren.v1.EndpointMode
+	92,  // 65: warren.v1.EndpointSpec.ports:type_name -> warren.v1.PortSpec
+	91,  // 66: warren.v1.UpdatePolicy.delay:type_name -> google.protobuf.Duration
+	7,   // 67: warren.v1.UpdatePolicy.order:type_name -> warren.v1.UpdateOrder
+	91,  // 68: warren.v1.UpdatePolicy.monitor:type_name -> google.protobuf.Duration
+	5,   // 69: warren.v1.UpdatePolicy.failure_action:type_name -> warren.v1.FailureAction
+	91,  // 70: warren.v1.UpdatePolicy.progress_deadline:type_name -> google.protobuf.Duration
+	6,   // 71: warren.v1.UpdatePolicy.strategy:type_name -> warren.v1.RolloutStrategy
+	31,  // 72: warren.v1.UpdatePolicy.canary:type_name -> warren.v1.CanaryStep
+	91,  // 73: warren.v1.UpdatePolicy.keep:type_name -> google.protobuf.Duration
+	93,  // 74: warren.v1.UpdatePolicy.request_check:type_name -> warren.v1.RequestCheck
+	91,  // 75: warren.v1.CanaryStep.hold:type_name -> google.protobuf.Duration
+	74,  // 76: warren.v1.Revision.meta:type_name -> warren.v1.Meta
+	87,  // 77: warren.v1.Revision.task:type_name -> warren.v1.TaskSpec
+	33,  // 78: warren.v1.Revision.outcome:type_name -> warren.v1.RolloutOutcome
+	94,  // 79: warren.v1.Revision.steps:type_name -> warren.v1.StepProgress
+	1,   // 80: warren.v1.RolloutOutcome.state:type_name -> warren.v1.RolloutState
+	81,  // 81: warren.v1.RolloutOutcome.at:type_name -> google.protobuf.Timestamp
+	81,  // 82: warren.v1.ServiceProgress.reason_at:type_name -> google.protobuf.Timestamp
+	35,  // 83: warren.v1.ServiceProgress.slots:type_name -> warren.v1.SlotProgress
+	83,  // 84: warren.v1.ServiceProgress.reason_details:type_name -> warren.v1.Reason
+	83,  // 85: warren.v1.ServiceProgress.stuck_reason:type_name -> warren.v1.Reason
+	81,  // 86: warren.v1.ServiceProgress.stuck_at:type_name -> google.protobuf.Timestamp
+	95,  // 87: warren.v1.SlotProgress.state:type_name -> warren.v1.TaskState
+	9,   // 88: warren.v1.ServiceEntry.service:type_name -> warren.v1.Service
+	34,  // 89: warren.v1.ServiceEntry.progress:type_name -> warren.v1.ServiceProgress
+	96,  // 90: warren.v1.ServiceEntry.condition:type_name -> warren.v1.Condition
+	21,  // 91: warren.v1.CreateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	9,   // 92: warren.v1.CreateServiceResponse.service:type_name -> warren.v1.Service
+	36,  // 93: warren.v1.ListServicesResponse.services:type_name -> warren.v1.ServiceEntry
+	36,  // 94: warren.v1.GetServiceResponse.entry:type_name -> warren.v1.ServiceEntry
+	21,  // 95: warren.v1.UpdateServiceRequest.spec:type_name -> warren.v1.ServiceSpec
+	18,  // 96: warren.v1.UpdateServiceRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	9,   // 97: warren.v1.UpdateServiceResponse.service:type_name -> warren.v1.Service
+	45,  // 98: warren.v1.UpdateServiceResponse.plan:type_name -> warren.v1.ServicePlan
+	46,  // 99: warren.v1.ServicePlan.tasks:type_name -> warren.v1.PlannedTask
+	8,   // 100: warren.v1.PlannedTask.action:type_name -> warren.v1.PlannedAction
+	9,   // 101: warren.v1.RollBackServiceResponse.service:type_name -> warren.v1.Service
+	51,  // 102: warren.v1.ListRevisionsResponse.revisions:type_name -> warren.v1.RevisionEntry
+	32,  // 103: warren.v1.RevisionEntry.revision:type_name -> warren.v1.Revision
+	9,   // 104: warren.v1.PauseRolloutResponse.service:type_name -> warren.v1.Service
+	18,  // 105: warren.v1.ResumeRolloutRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	9,   // 106: warren.v1.ResumeRolloutResponse.service:type_name -> warren.v1.Service
+	9,   // 107: warren.v1.PromoteRolloutResponse.service:type_name -> warren.v1.Service
+	9,   // 108: warren.v1.AcceptRollbackResponse.service:type_name -> warren.v1.Service
+	9,   // 109: warren.v1.RebalanceServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 110: warren.v1.RerunJobResponse.service:type_name -> warren.v1.Service
+	9,   // 111: warren.v1.StopJobResponse.service:type_name -> warren.v1.Service
+	9,   // 112: warren.v1.ScaleServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 113: warren.v1.DeleteServiceResponse.service:type_name -> warren.v1.Service
+	9,   // 114: warren.v1.WatchServiceResponse.service:type_name -> warren.v1.Service
+	34,  // 115: warren.v1.WatchServiceResponse.progress:type_name -> warren.v1.ServiceProgress
+	96,  // 116: warren.v1.WatchServiceResponse.condition:type_name -> warren.v1.Condition
+	37,  // 117: warren.v1.ServiceService.CreateService:input_type -> warren.v1.CreateServiceRequest
+	39,  // 118: warren.v1.ServiceService.ListServices:input_type -> warren.v1.ListServicesRequest
+	41,  // 119: warren.v1.ServiceService.GetService:input_type -> warren.v1.GetServiceRequest
+	43,  // 120: warren.v1.ServiceService.UpdateService:input_type -> warren.v1.UpdateServiceRequest
+	66,  // 121: warren.v1.ServiceService.ScaleService:input_type -> warren.v1.ScaleServiceRequest
+	68,  // 122: warren.v1.ServiceService.DeleteService:input_type -> warren.v1.DeleteServiceRequest
+	47,  // 123: warren.v1.ServiceService.RollBackService:input_type -> warren.v1.RollBackServiceRequest
+	49,  // 124: warren.v1.ServiceService.ListRevisions:input_type -> warren.v1.ListRevisionsRequest
+	52,  // 125: warren.v1.ServiceService.PauseRollout:input_type -> warren.v1.PauseRolloutRequest
+	54,  // 126: warren.v1.ServiceService.ResumeRollout:input_type -> warren.v1.ResumeRolloutRequest
+	56,  // 127: warren.v1.ServiceService.PromoteRollout:input_type -> warren.v1.PromoteRolloutRequest
+	58,  // 128: warren.v1.ServiceService.AcceptRollback:input_type -> warren.v1.AcceptRollbackRequest
+	60,  // 129: warren.v1.ServiceService.RebalanceService:input_type -> warren.v1.RebalanceServiceRequest
+	62,  // 130: warren.v1.ServiceService.RerunJob:input_type -> warren.v1.RerunJobRequest
+	64,  // 131: warren.v1.ServiceService.StopJob:input_type -> warren.v1.StopJobRequest
+	70,  // 132: warren.v1.ServiceService.WatchService:input_type -> warren.v1.WatchServiceRequest
+	38,  // 133: warren.v1.ServiceService.CreateService:output_type -> warren.v1.CreateServiceResponse
+	40,  // 134: warren.v1.ServiceService.ListServices:output_type -> warren.v1.ListServicesResponse
+	42,  // 135: warren.v1.ServiceService.GetService:output_type -> warren.v1.GetServiceResponse
+	44,  // 136: warren.v1.ServiceService.UpdateService:output_type -> warren.v1.UpdateServiceResponse
+	67,  // 137: warren.v1.ServiceService.ScaleService:output_type -> warren.v1.ScaleServiceResponse
+	69,  // 138: warren.v1.ServiceService.DeleteService:output_type -> warren.v1.DeleteServiceResponse
+	48,  // 139: warren.v1.ServiceService.RollBackService:output_type -> warren.v1.RollBackServiceResponse
+	50,  // 140: warren.v1.ServiceService.ListRevisions:output_type -> warren.v1.ListRevisionsResponse
+	53,  // 141: warren.v1.ServiceService.PauseRollout:output_type -> warren.v1.PauseRolloutResponse
+	55,  // 142: warren.v1.ServiceService.ResumeRollout:output_type -> warren.v1.ResumeRolloutResponse
+	57,  // 143: warren.v1.ServiceService.PromoteRollout:output_type -> warren.v1.PromoteRolloutResponse
+	59,  // 144: warren.v1.ServiceService.AcceptRollback:output_type -> warren.v1.AcceptRollbackResponse
+	61,  // 145: warren.v1.ServiceService.RebalanceService:output_type -> warren.v1.RebalanceServiceResponse
+	63,  // 146: warren.v1.ServiceService.RerunJob:output_type -> warren.v1.RerunJobResponse
+	65,  // 147: warren.v1.ServiceService.StopJob:output_type -> warren.v1.StopJobResponse
+	71,  // 148: warren.v1.ServiceService.WatchService:output_type -> warren.v1.WatchServiceResponse
+	133, // [133:149] is the sub-list for method output_type
+	117, // [117:133] is the sub-list for method input_type
+	117, // [117:117] is the sub-list for extension type_name
+	117, // [117:117] is the sub-list for extension extendee
+	0,   // [0:117] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_service_proto_init() }
@@ -6032,6 +6044,7 @@ func file_warren_v1_service_proto_init() {
 	file_warren_v1_container_proto_init()
 	file_warren_v1_dependency_proto_init()
 	file_warren_v1_job_proto_init()
+	file_warren_v1_load_proto_init()
 	file_warren_v1_meta_proto_init()
 	file_warren_v1_network_proto_init()
 	file_warren_v1_reason_proto_init()

@@ -882,7 +882,11 @@ type Heartbeat struct {
 	// do this.
 	Answer bool `protobuf:"varint,2,opt,name=answer,proto3" json:"answer,omitempty"`
 	// From the agent: the time on its machine.
-	Time          *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
+	Time *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
+	// From the agent: the oldest minute that it has not sent in this session.
+	Minute *MinuteFigures `protobuf:"bytes,4,opt,name=minute,proto3" json:"minute,omitempty"`
+	// From the agent, every 15 seconds while the node has web requests or a bottleneck.
+	Load          *LoadReport `protobuf:"bytes,5,opt,name=load,proto3" json:"load,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -934,6 +938,20 @@ func (x *Heartbeat) GetAnswer() bool {
 func (x *Heartbeat) GetTime() *timestamppb.Timestamp {
 	if x != nil {
 		return x.Time
+	}
+	return nil
+}
+
+func (x *Heartbeat) GetMinute() *MinuteFigures {
+	if x != nil {
+		return x.Minute
+	}
+	return nil
+}
+
+func (x *Heartbeat) GetLoad() *LoadReport {
+	if x != nil {
+		return x.Load
 	}
 	return nil
 }
@@ -7584,7 +7602,7 @@ var File_warren_v1_session_proto protoreflect.FileDescriptor
 
 const file_warren_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x17warren/v1/session.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1bwarren/v1/backup_node.proto\x1a\x17warren/v1/cluster.proto\x1a\x1awarren/v1/comparison.proto\x1a\x19warren/v1/container.proto\x1a\x14warren/v1/exec.proto\x1a\x15warren/v1/image.proto\x1a\x17warren/v1/ingress.proto\x1a\x13warren/v1/log.proto\x1a\x16warren/v1/mirror.proto\x1a\x17warren/v1/network.proto\x1a\x14warren/v1/node.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x17warren/v1/service.proto\x1a\x16warren/v1/system.proto\x1a\x14warren/v1/task.proto\x1a\x16warren/v1/volume.proto\"\xd9\x05\n" +
+	"\x17warren/v1/session.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1bwarren/v1/backup_node.proto\x1a\x17warren/v1/cluster.proto\x1a\x1awarren/v1/comparison.proto\x1a\x19warren/v1/container.proto\x1a\x14warren/v1/exec.proto\x1a\x15warren/v1/image.proto\x1a\x17warren/v1/ingress.proto\x1a\x14warren/v1/load.proto\x1a\x13warren/v1/log.proto\x1a\x16warren/v1/mirror.proto\x1a\x17warren/v1/network.proto\x1a\x14warren/v1/node.proto\x1a\x16warren/v1/reason.proto\x1a\x15warren/v1/route.proto\x1a\x17warren/v1/service.proto\x1a\x16warren/v1/system.proto\x1a\x14warren/v1/task.proto\x1a\x16warren/v1/volume.proto\"\xd9\x05\n" +
 	"\rAttendRequest\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x10.warren.v1.HelloH\x00R\x05hello\x124\n" +
 	"\theartbeat\x18\x02 \x01(\v2\x14.warren.v1.HeartbeatH\x00R\theartbeat\x121\n" +
@@ -7646,11 +7664,13 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"heldImages\x12#\n" +
 	"\rwatched_nodes\x18\x06 \x01(\bR\fwatchedNodes\x12%\n" +
 	"\x0erequest_counts\x18\a \x01(\bR\rrequestCounts\x12\x18\n" +
-	"\amirrors\x18\b \x01(\bR\amirrors\"\x8a\x01\n" +
+	"\amirrors\x18\b \x01(\bR\amirrors\"\xe7\x01\n" +
 	"\tHeartbeat\x125\n" +
 	"\binterval\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x16\n" +
 	"\x06answer\x18\x02 \x01(\bR\x06answer\x12.\n" +
-	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\x8b\x01\n" +
+	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x120\n" +
+	"\x06minute\x18\x04 \x01(\v2\x18.warren.v1.MinuteFiguresR\x06minute\x12)\n" +
+	"\x04load\x18\x05 \x01(\v2\x15.warren.v1.LoadReportR\x04load\"\x8b\x01\n" +
 	"\fWatchedNodes\x126\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x16.warren.v1.WatchedNodeB\b\xbaH\x05\x92\x01\x02\x10\x10R\x05nodes\x12C\n" +
 	"\n" +
@@ -8306,46 +8326,48 @@ var file_warren_v1_session_proto_goTypes = []any{
 	(*MirrorAssignments)(nil),        // 104: warren.v1.MirrorAssignments
 	(*durationpb.Duration)(nil),      // 105: google.protobuf.Duration
 	(*timestamppb.Timestamp)(nil),    // 106: google.protobuf.Timestamp
-	(*TaskStatus)(nil),               // 107: warren.v1.TaskStatus
-	(*Task)(nil),                     // 108: warren.v1.Task
-	(*TaskSpec)(nil),                 // 109: warren.v1.TaskSpec
-	(*StepProgress)(nil),             // 110: warren.v1.StepProgress
-	(*Reason)(nil),                   // 111: warren.v1.Reason
-	(*Volume)(nil),                   // 112: warren.v1.Volume
-	(*SharedFile)(nil),               // 113: warren.v1.SharedFile
-	(*IngressSettings)(nil),          // 114: warren.v1.IngressSettings
-	(*BackUpPurpose)(nil),            // 115: warren.v1.BackUpPurpose
-	(*StageRestorePurpose)(nil),      // 116: warren.v1.StageRestorePurpose
-	(*RestoreCommandPurpose)(nil),    // 117: warren.v1.RestoreCommandPurpose
-	(*FinishRestorePurpose)(nil),     // 118: warren.v1.FinishRestorePurpose
-	(*ExecStart)(nil),                // 119: warren.v1.ExecStart
-	(*AttachStart)(nil),              // 120: warren.v1.AttachStart
-	(*CopyToStart)(nil),              // 121: warren.v1.CopyToStart
-	(*ForwardStart)(nil),             // 122: warren.v1.ForwardStart
-	(*LogSelection)(nil),             // 123: warren.v1.LogSelection
-	(*UpgradeNodeRequest)(nil),       // 124: warren.v1.UpgradeNodeRequest
-	(*NodeUsage)(nil),                // 125: warren.v1.NodeUsage
-	(*NodeDisk)(nil),                 // 126: warren.v1.NodeDisk
-	(*PrunedImages)(nil),             // 127: warren.v1.PrunedImages
-	(*ProgramOutput)(nil),            // 128: warren.v1.ProgramOutput
-	(*CertificateStates)(nil),        // 129: warren.v1.CertificateStates
-	(*UpgradeNodeResponse)(nil),      // 130: warren.v1.UpgradeNodeResponse
-	(*BackupReport)(nil),             // 131: warren.v1.BackupReport
-	(*ImageBlob)(nil),                // 132: warren.v1.ImageBlob
-	(BackupConsistency)(0),           // 133: warren.v1.BackupConsistency
-	(*LogLine)(nil),                  // 134: warren.v1.LogLine
-	(*ProgramInput)(nil),             // 135: warren.v1.ProgramInput
-	(BackupStep)(0),                  // 136: warren.v1.BackupStep
-	(SecretsOnNodes)(0),              // 137: warren.v1.SecretsOnNodes
-	(*OverlayPeer)(nil),              // 138: warren.v1.OverlayPeer
-	(*Ping)(nil),                     // 139: warren.v1.Ping
-	(*PublishedPort)(nil),            // 140: warren.v1.PublishedPort
-	(*NetworkAttachment)(nil),        // 141: warren.v1.NetworkAttachment
-	(*PortSpec)(nil),                 // 142: warren.v1.PortSpec
-	(*Route)(nil),                    // 143: warren.v1.Route
-	(*RevisionPorts)(nil),            // 144: warren.v1.RevisionPorts
-	(*ComparedRollout)(nil),          // 145: warren.v1.ComparedRollout
-	(*TaskPort)(nil),                 // 146: warren.v1.TaskPort
+	(*MinuteFigures)(nil),            // 107: warren.v1.MinuteFigures
+	(*LoadReport)(nil),               // 108: warren.v1.LoadReport
+	(*TaskStatus)(nil),               // 109: warren.v1.TaskStatus
+	(*Task)(nil),                     // 110: warren.v1.Task
+	(*TaskSpec)(nil),                 // 111: warren.v1.TaskSpec
+	(*StepProgress)(nil),             // 112: warren.v1.StepProgress
+	(*Reason)(nil),                   // 113: warren.v1.Reason
+	(*Volume)(nil),                   // 114: warren.v1.Volume
+	(*SharedFile)(nil),               // 115: warren.v1.SharedFile
+	(*IngressSettings)(nil),          // 116: warren.v1.IngressSettings
+	(*BackUpPurpose)(nil),            // 117: warren.v1.BackUpPurpose
+	(*StageRestorePurpose)(nil),      // 118: warren.v1.StageRestorePurpose
+	(*RestoreCommandPurpose)(nil),    // 119: warren.v1.RestoreCommandPurpose
+	(*FinishRestorePurpose)(nil),     // 120: warren.v1.FinishRestorePurpose
+	(*ExecStart)(nil),                // 121: warren.v1.ExecStart
+	(*AttachStart)(nil),              // 122: warren.v1.AttachStart
+	(*CopyToStart)(nil),              // 123: warren.v1.CopyToStart
+	(*ForwardStart)(nil),             // 124: warren.v1.ForwardStart
+	(*LogSelection)(nil),             // 125: warren.v1.LogSelection
+	(*UpgradeNodeRequest)(nil),       // 126: warren.v1.UpgradeNodeRequest
+	(*NodeUsage)(nil),                // 127: warren.v1.NodeUsage
+	(*NodeDisk)(nil),                 // 128: warren.v1.NodeDisk
+	(*PrunedImages)(nil),             // 129: warren.v1.PrunedImages
+	(*ProgramOutput)(nil),            // 130: warren.v1.ProgramOutput
+	(*CertificateStates)(nil),        // 131: warren.v1.CertificateStates
+	(*UpgradeNodeResponse)(nil),      // 132: warren.v1.UpgradeNodeResponse
+	(*BackupReport)(nil),             // 133: warren.v1.BackupReport
+	(*ImageBlob)(nil),                // 134: warren.v1.ImageBlob
+	(BackupConsistency)(0),           // 135: warren.v1.BackupConsistency
+	(*LogLine)(nil),                  // 136: warren.v1.LogLine
+	(*ProgramInput)(nil),             // 137: warren.v1.ProgramInput
+	(BackupStep)(0),                  // 138: warren.v1.BackupStep
+	(SecretsOnNodes)(0),              // 139: warren.v1.SecretsOnNodes
+	(*OverlayPeer)(nil),              // 140: warren.v1.OverlayPeer
+	(*Ping)(nil),                     // 141: warren.v1.Ping
+	(*PublishedPort)(nil),            // 142: warren.v1.PublishedPort
+	(*NetworkAttachment)(nil),        // 143: warren.v1.NetworkAttachment
+	(*PortSpec)(nil),                 // 144: warren.v1.PortSpec
+	(*Route)(nil),                    // 145: warren.v1.Route
+	(*RevisionPorts)(nil),            // 146: warren.v1.RevisionPorts
+	(*ComparedRollout)(nil),          // 147: warren.v1.ComparedRollout
+	(*TaskPort)(nil),                 // 148: warren.v1.TaskPort
 }
 var file_warren_v1_session_proto_depIdxs = []int32{
 	3,   // 0: warren.v1.AttendRequest.hello:type_name -> warren.v1.Hello
@@ -8382,137 +8404,139 @@ var file_warren_v1_session_proto_depIdxs = []int32{
 	105, // 31: warren.v1.Welcome.heartbeat_interval:type_name -> google.protobuf.Duration
 	105, // 32: warren.v1.Heartbeat.interval:type_name -> google.protobuf.Duration
 	106, // 33: warren.v1.Heartbeat.time:type_name -> google.protobuf.Timestamp
-	8,   // 34: warren.v1.WatchedNodes.nodes:type_name -> warren.v1.WatchedNode
-	7,   // 35: warren.v1.WatchedNodes.unanswered:type_name -> warren.v1.UnansweredNode
-	11,  // 36: warren.v1.StatusReport.tasks:type_name -> warren.v1.TaskReport
-	107, // 37: warren.v1.TaskReport.status:type_name -> warren.v1.TaskStatus
-	13,  // 38: warren.v1.Assignments.tasks:type_name -> warren.v1.Assignment
-	108, // 39: warren.v1.Assignment.task:type_name -> warren.v1.Task
-	109, // 40: warren.v1.Assignment.spec:type_name -> warren.v1.TaskSpec
-	95,  // 41: warren.v1.Assignment.secret_versions:type_name -> warren.v1.Assignment.SecretVersionsEntry
-	96,  // 42: warren.v1.Assignment.volumes:type_name -> warren.v1.Assignment.VolumesEntry
-	97,  // 43: warren.v1.Assignment.service_labels:type_name -> warren.v1.Assignment.ServiceLabelsEntry
-	110, // 44: warren.v1.Assignment.steps:type_name -> warren.v1.StepProgress
-	106, // 45: warren.v1.Assignment.files_since:type_name -> google.protobuf.Timestamp
-	15,  // 46: warren.v1.KeptOutput.services:type_name -> warren.v1.KeptService
-	106, // 47: warren.v1.KeptService.removed_at:type_name -> google.protobuf.Timestamp
-	19,  // 48: warren.v1.HeldImages.images:type_name -> warren.v1.HeldImage
-	18,  // 49: warren.v1.HeldImages.missing:type_name -> warren.v1.MissingImage
-	111, // 50: warren.v1.MissingImage.reason:type_name -> warren.v1.Reason
-	21,  // 51: warren.v1.KeepImages.images:type_name -> warren.v1.KeepImage
-	23,  // 52: warren.v1.LocateImageRequest.start:type_name -> warren.v1.LocateStart
-	24,  // 53: warren.v1.LocateImageRequest.locate:type_name -> warren.v1.LocateBlob
-	25,  // 54: warren.v1.LocateImageRequest.progress:type_name -> warren.v1.BlobProgress
-	27,  // 55: warren.v1.LocateImageRequest.received:type_name -> warren.v1.BlobReceived
-	0,   // 56: warren.v1.LocateBlob.failure:type_name -> warren.v1.BlobFailure
-	26,  // 57: warren.v1.BlobProgress.blobs:type_name -> warren.v1.BlobOffset
-	29,  // 58: warren.v1.LocateImageResponse.source:type_name -> warren.v1.BlobSource
-	112, // 59: warren.v1.VolumeReport.volumes:type_name -> warren.v1.Volume
-	35,  // 60: warren.v1.SecretValues.values:type_name -> warren.v1.SecretValue
-	113, // 61: warren.v1.SharedFiles.files:type_name -> warren.v1.SharedFile
-	114, // 62: warren.v1.SharedFiles.settings:type_name -> warren.v1.IngressSettings
-	65,  // 63: warren.v1.OpenStream.logs:type_name -> warren.v1.LogsPurpose
-	60,  // 64: warren.v1.OpenStream.peers:type_name -> warren.v1.PeersPurpose
-	61,  // 65: warren.v1.OpenStream.ping:type_name -> warren.v1.PingPurpose
-	62,  // 66: warren.v1.OpenStream.usage:type_name -> warren.v1.UsagePurpose
-	63,  // 67: warren.v1.OpenStream.disk:type_name -> warren.v1.DiskPurpose
-	64,  // 68: warren.v1.OpenStream.prune:type_name -> warren.v1.PrunePurpose
-	53,  // 69: warren.v1.OpenStream.volume_sizes:type_name -> warren.v1.VolumeSizesPurpose
-	54,  // 70: warren.v1.OpenStream.read_volume:type_name -> warren.v1.ReadVolumePurpose
-	55,  // 71: warren.v1.OpenStream.write_volume:type_name -> warren.v1.WriteVolumePurpose
-	51,  // 72: warren.v1.OpenStream.find_paths:type_name -> warren.v1.FindPathsPurpose
-	46,  // 73: warren.v1.OpenStream.exec:type_name -> warren.v1.ExecPurpose
-	47,  // 74: warren.v1.OpenStream.attach:type_name -> warren.v1.AttachPurpose
-	48,  // 75: warren.v1.OpenStream.read_files:type_name -> warren.v1.ReadFilesPurpose
-	49,  // 76: warren.v1.OpenStream.write_files:type_name -> warren.v1.WriteFilesPurpose
-	50,  // 77: warren.v1.OpenStream.forward:type_name -> warren.v1.ForwardPurpose
-	66,  // 78: warren.v1.OpenStream.certificates:type_name -> warren.v1.CertificatesPurpose
-	67,  // 79: warren.v1.OpenStream.renew_certificate:type_name -> warren.v1.RenewCertificatePurpose
-	68,  // 80: warren.v1.OpenStream.upgrade:type_name -> warren.v1.UpgradePurpose
-	42,  // 81: warren.v1.OpenStream.check_blobs:type_name -> warren.v1.CheckBlobsPurpose
-	43,  // 82: warren.v1.OpenStream.read_blob:type_name -> warren.v1.ReadBlobPurpose
-	44,  // 83: warren.v1.OpenStream.write_blob:type_name -> warren.v1.WriteBlobPurpose
-	45,  // 84: warren.v1.OpenStream.store_manifest:type_name -> warren.v1.StoreManifestPurpose
-	41,  // 85: warren.v1.OpenStream.try_task:type_name -> warren.v1.TryTaskPurpose
-	52,  // 86: warren.v1.OpenStream.find_writes:type_name -> warren.v1.FindWritesPurpose
-	56,  // 87: warren.v1.OpenStream.probe_address:type_name -> warren.v1.AddressPurpose
-	56,  // 88: warren.v1.OpenStream.take_address:type_name -> warren.v1.AddressPurpose
-	40,  // 89: warren.v1.OpenStream.import_volume:type_name -> warren.v1.ImportVolumePurpose
-	115, // 90: warren.v1.OpenStream.back_up:type_name -> warren.v1.BackUpPurpose
-	116, // 91: warren.v1.OpenStream.stage_restore:type_name -> warren.v1.StageRestorePurpose
-	117, // 92: warren.v1.OpenStream.restore_command:type_name -> warren.v1.RestoreCommandPurpose
-	118, // 93: warren.v1.OpenStream.finish_restore:type_name -> warren.v1.FinishRestorePurpose
-	13,  // 94: warren.v1.TryTaskPurpose.assignment:type_name -> warren.v1.Assignment
-	119, // 95: warren.v1.ExecPurpose.start:type_name -> warren.v1.ExecStart
-	120, // 96: warren.v1.AttachPurpose.start:type_name -> warren.v1.AttachStart
-	121, // 97: warren.v1.WriteFilesPurpose.start:type_name -> warren.v1.CopyToStart
-	122, // 98: warren.v1.ForwardPurpose.start:type_name -> warren.v1.ForwardStart
-	112, // 99: warren.v1.WriteVolumePurpose.volume:type_name -> warren.v1.Volume
-	58,  // 100: warren.v1.AddressAssignments.assignments:type_name -> warren.v1.AddressAssignment
-	59,  // 101: warren.v1.AddressAssignment.peers:type_name -> warren.v1.AddressPeer
-	105, // 102: warren.v1.UsagePurpose.interval:type_name -> google.protobuf.Duration
-	123, // 103: warren.v1.LogsPurpose.selection:type_name -> warren.v1.LogSelection
-	124, // 104: warren.v1.UpgradePurpose.request:type_name -> warren.v1.UpgradeNodeRequest
-	81,  // 105: warren.v1.RelayRequest.logs:type_name -> warren.v1.LogBatch
-	84,  // 106: warren.v1.RelayRequest.peers:type_name -> warren.v1.PeerList
-	85,  // 107: warren.v1.RelayRequest.pings:type_name -> warren.v1.PingList
-	125, // 108: warren.v1.RelayRequest.usage:type_name -> warren.v1.NodeUsage
-	126, // 109: warren.v1.RelayRequest.disk:type_name -> warren.v1.NodeDisk
-	127, // 110: warren.v1.RelayRequest.pruned:type_name -> warren.v1.PrunedImages
-	78,  // 111: warren.v1.RelayRequest.volume_sizes:type_name -> warren.v1.VolumeSizes
-	80,  // 112: warren.v1.RelayRequest.volume_data:type_name -> warren.v1.VolumeData
-	76,  // 113: warren.v1.RelayRequest.missing_paths:type_name -> warren.v1.MissingPaths
-	128, // 114: warren.v1.RelayRequest.program:type_name -> warren.v1.ProgramOutput
-	74,  // 115: warren.v1.RelayRequest.files:type_name -> warren.v1.FilesData
-	75,  // 116: warren.v1.RelayRequest.port:type_name -> warren.v1.PortData
-	129, // 117: warren.v1.RelayRequest.certificates:type_name -> warren.v1.CertificateStates
-	130, // 118: warren.v1.RelayRequest.upgrade:type_name -> warren.v1.UpgradeNodeResponse
-	71,  // 119: warren.v1.RelayRequest.blob:type_name -> warren.v1.BlobData
-	72,  // 120: warren.v1.RelayRequest.blobs:type_name -> warren.v1.BlobList
-	73,  // 121: warren.v1.RelayRequest.stored_manifest:type_name -> warren.v1.StoredManifest
-	77,  // 122: warren.v1.RelayRequest.written_volumes:type_name -> warren.v1.WrittenVolumes
-	131, // 123: warren.v1.RelayRequest.backup:type_name -> warren.v1.BackupReport
-	132, // 124: warren.v1.BlobList.blobs:type_name -> warren.v1.ImageBlob
-	132, // 125: warren.v1.StoredManifest.blobs:type_name -> warren.v1.ImageBlob
-	98,  // 126: warren.v1.MissingPaths.unmounted:type_name -> warren.v1.MissingPaths.UnmountedEntry
-	79,  // 127: warren.v1.VolumeSizes.volumes:type_name -> warren.v1.VolumeSize
-	133, // 128: warren.v1.VolumeData.consistency:type_name -> warren.v1.BackupConsistency
-	134, // 129: warren.v1.LogBatch.lines:type_name -> warren.v1.LogLine
-	135, // 130: warren.v1.RelayResponse.input:type_name -> warren.v1.ProgramInput
-	136, // 131: warren.v1.RelayResponse.backup_step:type_name -> warren.v1.BackupStep
-	137, // 132: warren.v1.Directory.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
-	138, // 133: warren.v1.PeerList.peers:type_name -> warren.v1.OverlayPeer
-	139, // 134: warren.v1.PingList.pings:type_name -> warren.v1.Ping
-	105, // 135: warren.v1.NetworkConfig.key_life:type_name -> google.protobuf.Duration
-	88,  // 136: warren.v1.Peers.peers:type_name -> warren.v1.Peer
-	90,  // 137: warren.v1.Endpoints.services:type_name -> warren.v1.ServiceFront
-	92,  // 138: warren.v1.Endpoints.tasks:type_name -> warren.v1.TaskEndpoint
-	140, // 139: warren.v1.ServiceFront.ports:type_name -> warren.v1.PublishedPort
-	141, // 140: warren.v1.ServiceFront.networks:type_name -> warren.v1.NetworkAttachment
-	91,  // 141: warren.v1.ServiceFront.shares:type_name -> warren.v1.RevisionShare
-	142, // 142: warren.v1.ServiceFront.host_ports:type_name -> warren.v1.PortSpec
-	140, // 143: warren.v1.ServiceFront.address_ports:type_name -> warren.v1.PublishedPort
-	143, // 144: warren.v1.ServiceFront.routes:type_name -> warren.v1.Route
-	144, // 145: warren.v1.ServiceFront.revision_ports:type_name -> warren.v1.RevisionPorts
-	145, // 146: warren.v1.ServiceFront.compared:type_name -> warren.v1.ComparedRollout
-	99,  // 147: warren.v1.ServiceFront.enable_ipv6:type_name -> warren.v1.ServiceFront.EnableIpv6Entry
-	146, // 148: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
-	112, // 149: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
-	1,   // 150: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
-	70,  // 151: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
-	32,  // 152: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
-	22,  // 153: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
-	37,  // 154: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
-	2,   // 155: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
-	82,  // 156: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
-	33,  // 157: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
-	28,  // 158: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
-	38,  // 159: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
-	155, // [155:160] is the sub-list for method output_type
-	150, // [150:155] is the sub-list for method input_type
-	150, // [150:150] is the sub-list for extension type_name
-	150, // [150:150] is the sub-list for extension extendee
-	0,   // [0:150] is the sub-list for field type_name
+	107, // 34: warren.v1.Heartbeat.minute:type_name -> warren.v1.MinuteFigures
+	108, // 35: warren.v1.Heartbeat.load:type_name -> warren.v1.LoadReport
+	8,   // 36: warren.v1.WatchedNodes.nodes:type_name -> warren.v1.WatchedNode
+	7,   // 37: warren.v1.WatchedNodes.unanswered:type_name -> warren.v1.UnansweredNode
+	11,  // 38: warren.v1.StatusReport.tasks:type_name -> warren.v1.TaskReport
+	109, // 39: warren.v1.TaskReport.status:type_name -> warren.v1.TaskStatus
+	13,  // 40: warren.v1.Assignments.tasks:type_name -> warren.v1.Assignment
+	110, // 41: warren.v1.Assignment.task:type_name -> warren.v1.Task
+	111, // 42: warren.v1.Assignment.spec:type_name -> warren.v1.TaskSpec
+	95,  // 43: warren.v1.Assignment.secret_versions:type_name -> warren.v1.Assignment.SecretVersionsEntry
+	96,  // 44: warren.v1.Assignment.volumes:type_name -> warren.v1.Assignment.VolumesEntry
+	97,  // 45: warren.v1.Assignment.service_labels:type_name -> warren.v1.Assignment.ServiceLabelsEntry
+	112, // 46: warren.v1.Assignment.steps:type_name -> warren.v1.StepProgress
+	106, // 47: warren.v1.Assignment.files_since:type_name -> google.protobuf.Timestamp
+	15,  // 48: warren.v1.KeptOutput.services:type_name -> warren.v1.KeptService
+	106, // 49: warren.v1.KeptService.removed_at:type_name -> google.protobuf.Timestamp
+	19,  // 50: warren.v1.HeldImages.images:type_name -> warren.v1.HeldImage
+	18,  // 51: warren.v1.HeldImages.missing:type_name -> warren.v1.MissingImage
+	113, // 52: warren.v1.MissingImage.reason:type_name -> warren.v1.Reason
+	21,  // 53: warren.v1.KeepImages.images:type_name -> warren.v1.KeepImage
+	23,  // 54: warren.v1.LocateImageRequest.start:type_name -> warren.v1.LocateStart
+	24,  // 55: warren.v1.LocateImageRequest.locate:type_name -> warren.v1.LocateBlob
+	25,  // 56: warren.v1.LocateImageRequest.progress:type_name -> warren.v1.BlobProgress
+	27,  // 57: warren.v1.LocateImageRequest.received:type_name -> warren.v1.BlobReceived
+	0,   // 58: warren.v1.LocateBlob.failure:type_name -> warren.v1.BlobFailure
+	26,  // 59: warren.v1.BlobProgress.blobs:type_name -> warren.v1.BlobOffset
+	29,  // 60: warren.v1.LocateImageResponse.source:type_name -> warren.v1.BlobSource
+	114, // 61: warren.v1.VolumeReport.volumes:type_name -> warren.v1.Volume
+	35,  // 62: warren.v1.SecretValues.values:type_name -> warren.v1.SecretValue
+	115, // 63: warren.v1.SharedFiles.files:type_name -> warren.v1.SharedFile
+	116, // 64: warren.v1.SharedFiles.settings:type_name -> warren.v1.IngressSettings
+	65,  // 65: warren.v1.OpenStream.logs:type_name -> warren.v1.LogsPurpose
+	60,  // 66: warren.v1.OpenStream.peers:type_name -> warren.v1.PeersPurpose
+	61,  // 67: warren.v1.OpenStream.ping:type_name -> warren.v1.PingPurpose
+	62,  // 68: warren.v1.OpenStream.usage:type_name -> warren.v1.UsagePurpose
+	63,  // 69: warren.v1.OpenStream.disk:type_name -> warren.v1.DiskPurpose
+	64,  // 70: warren.v1.OpenStream.prune:type_name -> warren.v1.PrunePurpose
+	53,  // 71: warren.v1.OpenStream.volume_sizes:type_name -> warren.v1.VolumeSizesPurpose
+	54,  // 72: warren.v1.OpenStream.read_volume:type_name -> warren.v1.ReadVolumePurpose
+	55,  // 73: warren.v1.OpenStream.write_volume:type_name -> warren.v1.WriteVolumePurpose
+	51,  // 74: warren.v1.OpenStream.find_paths:type_name -> warren.v1.FindPathsPurpose
+	46,  // 75: warren.v1.OpenStream.exec:type_name -> warren.v1.ExecPurpose
+	47,  // 76: warren.v1.OpenStream.attach:type_name -> warren.v1.AttachPurpose
+	48,  // 77: warren.v1.OpenStream.read_files:type_name -> warren.v1.ReadFilesPurpose
+	49,  // 78: warren.v1.OpenStream.write_files:type_name -> warren.v1.WriteFilesPurpose
+	50,  // 79: warren.v1.OpenStream.forward:type_name -> warren.v1.ForwardPurpose
+	66,  // 80: warren.v1.OpenStream.certificates:type_name -> warren.v1.CertificatesPurpose
+	67,  // 81: warren.v1.OpenStream.renew_certificate:type_name -> warren.v1.RenewCertificatePurpose
+	68,  // 82: warren.v1.OpenStream.upgrade:type_name -> warren.v1.UpgradePurpose
+	42,  // 83: warren.v1.OpenStream.check_blobs:type_name -> warren.v1.CheckBlobsPurpose
+	43,  // 84: warren.v1.OpenStream.read_blob:type_name -> warren.v1.ReadBlobPurpose
+	44,  // 85: warren.v1.OpenStream.write_blob:type_name -> warren.v1.WriteBlobPurpose
+	45,  // 86: warren.v1.OpenStream.store_manifest:type_name -> warren.v1.StoreManifestPurpose
+	41,  // 87: warren.v1.OpenStream.try_task:type_name -> warren.v1.TryTaskPurpose
+	52,  // 88: warren.v1.OpenStream.find_writes:type_name -> warren.v1.FindWritesPurpose
+	56,  // 89: warren.v1.OpenStream.probe_address:type_name -> warren.v1.AddressPurpose
+	56,  // 90: warren.v1.OpenStream.take_address:type_name -> warren.v1.AddressPurpose
+	40,  // 91: warren.v1.OpenStream.import_volume:type_name -> warren.v1.ImportVolumePurpose
+	117, // 92: warren.v1.OpenStream.back_up:type_name -> warren.v1.BackUpPurpose
+	118, // 93: warren.v1.OpenStream.stage_restore:type_name -> warren.v1.StageRestorePurpose
+	119, // 94: warren.v1.OpenStream.restore_command:type_name -> warren.v1.RestoreCommandPurpose
+	120, // 95: warren.v1.OpenStream.finish_restore:type_name -> warren.v1.FinishRestorePurpose
+	13,  // 96: warren.v1.TryTaskPurpose.assignment:type_name -> warren.v1.Assignment
+	121, // 97: warren.v1.ExecPurpose.start:type_name -> warren.v1.ExecStart
+	122, // 98: warren.v1.AttachPurpose.start:type_name -> warren.v1.AttachStart
+	123, // 99: warren.v1.WriteFilesPurpose.start:type_name -> warren.v1.CopyToStart
+	124, // 100: warren.v1.ForwardPurpose.start:type_name -> warren.v1.ForwardStart
+	114, // 101: warren.v1.WriteVolumePurpose.volume:type_name -> warren.v1.Volume
+	58,  // 102: warren.v1.AddressAssignments.assignments:type_name -> warren.v1.AddressAssignment
+	59,  // 103: warren.v1.AddressAssignment.peers:type_name -> warren.v1.AddressPeer
+	105, // 104: warren.v1.UsagePurpose.interval:type_name -> google.protobuf.Duration
+	125, // 105: warren.v1.LogsPurpose.selection:type_name -> warren.v1.LogSelection
+	126, // 106: warren.v1.UpgradePurpose.request:type_name -> warren.v1.UpgradeNodeRequest
+	81,  // 107: warren.v1.RelayRequest.logs:type_name -> warren.v1.LogBatch
+	84,  // 108: warren.v1.RelayRequest.peers:type_name -> warren.v1.PeerList
+	85,  // 109: warren.v1.RelayRequest.pings:type_name -> warren.v1.PingList
+	127, // 110: warren.v1.RelayRequest.usage:type_name -> warren.v1.NodeUsage
+	128, // 111: warren.v1.RelayRequest.disk:type_name -> warren.v1.NodeDisk
+	129, // 112: warren.v1.RelayRequest.pruned:type_name -> warren.v1.PrunedImages
+	78,  // 113: warren.v1.RelayRequest.volume_sizes:type_name -> warren.v1.VolumeSizes
+	80,  // 114: warren.v1.RelayRequest.volume_data:type_name -> warren.v1.VolumeData
+	76,  // 115: warren.v1.RelayRequest.missing_paths:type_name -> warren.v1.MissingPaths
+	130, // 116: warren.v1.RelayRequest.program:type_name -> warren.v1.ProgramOutput
+	74,  // 117: warren.v1.RelayRequest.files:type_name -> warren.v1.FilesData
+	75,  // 118: warren.v1.RelayRequest.port:type_name -> warren.v1.PortData
+	131, // 119: warren.v1.RelayRequest.certificates:type_name -> warren.v1.CertificateStates
+	132, // 120: warren.v1.RelayRequest.upgrade:type_name -> warren.v1.UpgradeNodeResponse
+	71,  // 121: warren.v1.RelayRequest.blob:type_name -> warren.v1.BlobData
+	72,  // 122: warren.v1.RelayRequest.blobs:type_name -> warren.v1.BlobList
+	73,  // 123: warren.v1.RelayRequest.stored_manifest:type_name -> warren.v1.StoredManifest
+	77,  // 124: warren.v1.RelayRequest.written_volumes:type_name -> warren.v1.WrittenVolumes
+	133, // 125: warren.v1.RelayRequest.backup:type_name -> warren.v1.BackupReport
+	134, // 126: warren.v1.BlobList.blobs:type_name -> warren.v1.ImageBlob
+	134, // 127: warren.v1.StoredManifest.blobs:type_name -> warren.v1.ImageBlob
+	98,  // 128: warren.v1.MissingPaths.unmounted:type_name -> warren.v1.MissingPaths.UnmountedEntry
+	79,  // 129: warren.v1.VolumeSizes.volumes:type_name -> warren.v1.VolumeSize
+	135, // 130: warren.v1.VolumeData.consistency:type_name -> warren.v1.BackupConsistency
+	136, // 131: warren.v1.LogBatch.lines:type_name -> warren.v1.LogLine
+	137, // 132: warren.v1.RelayResponse.input:type_name -> warren.v1.ProgramInput
+	138, // 133: warren.v1.RelayResponse.backup_step:type_name -> warren.v1.BackupStep
+	139, // 134: warren.v1.Directory.secrets_on_nodes:type_name -> warren.v1.SecretsOnNodes
+	140, // 135: warren.v1.PeerList.peers:type_name -> warren.v1.OverlayPeer
+	141, // 136: warren.v1.PingList.pings:type_name -> warren.v1.Ping
+	105, // 137: warren.v1.NetworkConfig.key_life:type_name -> google.protobuf.Duration
+	88,  // 138: warren.v1.Peers.peers:type_name -> warren.v1.Peer
+	90,  // 139: warren.v1.Endpoints.services:type_name -> warren.v1.ServiceFront
+	92,  // 140: warren.v1.Endpoints.tasks:type_name -> warren.v1.TaskEndpoint
+	142, // 141: warren.v1.ServiceFront.ports:type_name -> warren.v1.PublishedPort
+	143, // 142: warren.v1.ServiceFront.networks:type_name -> warren.v1.NetworkAttachment
+	91,  // 143: warren.v1.ServiceFront.shares:type_name -> warren.v1.RevisionShare
+	144, // 144: warren.v1.ServiceFront.host_ports:type_name -> warren.v1.PortSpec
+	142, // 145: warren.v1.ServiceFront.address_ports:type_name -> warren.v1.PublishedPort
+	145, // 146: warren.v1.ServiceFront.routes:type_name -> warren.v1.Route
+	146, // 147: warren.v1.ServiceFront.revision_ports:type_name -> warren.v1.RevisionPorts
+	147, // 148: warren.v1.ServiceFront.compared:type_name -> warren.v1.ComparedRollout
+	99,  // 149: warren.v1.ServiceFront.enable_ipv6:type_name -> warren.v1.ServiceFront.EnableIpv6Entry
+	148, // 150: warren.v1.TaskEndpoint.closed_ports:type_name -> warren.v1.TaskPort
+	114, // 151: warren.v1.Assignment.VolumesEntry.value:type_name -> warren.v1.Volume
+	1,   // 152: warren.v1.SessionService.Attend:input_type -> warren.v1.AttendRequest
+	70,  // 153: warren.v1.SessionService.Relay:input_type -> warren.v1.RelayRequest
+	32,  // 154: warren.v1.SessionService.GetRegistryLogin:input_type -> warren.v1.GetRegistryLoginRequest
+	22,  // 155: warren.v1.SessionService.LocateImage:input_type -> warren.v1.LocateImageRequest
+	37,  // 156: warren.v1.SessionService.PutSharedFile:input_type -> warren.v1.PutSharedFileRequest
+	2,   // 157: warren.v1.SessionService.Attend:output_type -> warren.v1.AttendResponse
+	82,  // 158: warren.v1.SessionService.Relay:output_type -> warren.v1.RelayResponse
+	33,  // 159: warren.v1.SessionService.GetRegistryLogin:output_type -> warren.v1.GetRegistryLoginResponse
+	28,  // 160: warren.v1.SessionService.LocateImage:output_type -> warren.v1.LocateImageResponse
+	38,  // 161: warren.v1.SessionService.PutSharedFile:output_type -> warren.v1.PutSharedFileResponse
+	157, // [157:162] is the sub-list for method output_type
+	152, // [152:157] is the sub-list for method input_type
+	152, // [152:152] is the sub-list for extension type_name
+	152, // [152:152] is the sub-list for extension extendee
+	0,   // [0:152] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_session_proto_init() }
@@ -8528,6 +8552,7 @@ func file_warren_v1_session_proto_init() {
 	file_warren_v1_exec_proto_init()
 	file_warren_v1_image_proto_init()
 	file_warren_v1_ingress_proto_init()
+	file_warren_v1_load_proto_init()
 	file_warren_v1_log_proto_init()
 	file_warren_v1_mirror_proto_init()
 	file_warren_v1_network_proto_init()

@@ -778,7 +778,9 @@ type StackSecret struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Spec  *SecretSpec            `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
 	// The version that the deploy uses. Set only by the managers.
-	Version       uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	// For files: their size. Set only in the response of ListStackDeploys.
+	SizeBytes     *uint64 `protobuf:"varint,3,opt,name=size_bytes,json=sizeBytes,proto3,oneof" json:"size_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -823,6 +825,13 @@ func (x *StackSecret) GetSpec() *SecretSpec {
 func (x *StackSecret) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
+	}
+	return 0
+}
+
+func (x *StackSecret) GetSizeBytes() uint64 {
+	if x != nil && x.SizeBytes != nil {
+		return *x.SizeBytes
 	}
 	return 0
 }
@@ -2205,10 +2214,13 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\afolders\x18\t \x03(\v2\x17.warren.v1.FolderSourceBA\xbaH\x06\x92\x01\x03\x10\xe8\aҥ\x194\b\x04\x10\x02\x1a.sending or creating the sources of bind mountsR\afolders\x1aB\n" +
 	"\x14ReplicasInFilesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\"Z\n" +
+	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\"\x97\x01\n" +
 	"\vStackSecret\x121\n" +
 	"\x04spec\x18\x01 \x01(\v2\x15.warren.v1.SecretSpecB\x06\xbaH\x03\xc8\x01\x01R\x04spec\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"\xb9\x03\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12,\n" +
+	"\n" +
+	"size_bytes\x18\x03 \x01(\x04B\bҥ\x19\x04\b\x05\x10\x03H\x00R\tsizeBytes\x88\x01\x01B\r\n" +
+	"\v_size_bytes\"\xb9\x03\n" +
 	"\n" +
 	"StackEntry\x12&\n" +
 	"\x05stack\x18\x01 \x01(\v2\x10.warren.v1.StackR\x05stack\x123\n" +
@@ -2516,6 +2528,7 @@ func file_warren_v1_stack_proto_init() {
 	file_warren_v1_service_proto_init()
 	file_warren_v1_since_proto_init()
 	file_warren_v1_volume_proto_init()
+	file_warren_v1_stack_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

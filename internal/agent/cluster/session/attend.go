@@ -49,6 +49,7 @@ type session struct {
 	locates  bool                // the manager knows the sources of images
 	watches  bool                // the manager accepts reports about watched nodes
 	compares bool                // the manager accepts counts of web requests, and the node may have some
+	minute   uint64              // the number of the last minute whose figures were sent
 	asked    chan struct{}       // readable if the manager waits for a heartbeat
 	// kept and held are nil if the manager does not accept such reports.
 	kept *reportedList[*warrenv1.KeptService]
@@ -353,6 +354,9 @@ func (s *session) reopen(ctx context.Context) *session {
 
 func (s *session) sendHeartbeat() error {
 	heartbeat := &warrenv1.Heartbeat{Time: timestamppb.Now()}
+	if s.Figures != nil {
+		s.minute = s.Figures(heartbeat, s.minute)
+	}
 	return s.send(&warrenv1.AttendRequest{Message: &warrenv1.AttendRequest_Heartbeat{Heartbeat: heartbeat}})
 }
 

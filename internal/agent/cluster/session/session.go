@@ -239,6 +239,8 @@ type Options struct {
 	Mirrors Mirrors
 	// Requests may be nil.
 	Requests Requests
+	// Figures, which may be nil, is usage.Reporter.Fill.
+	Figures func(h *warrenv1.Heartbeat, sent uint64) uint64
 	// AllowFormat, if set, is called with the newest format in which the agent may write its data.
 	// 0 means the first format.
 	AllowFormat func(format uint32)

@@ -7,8 +7,10 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/cuemby/warren/internal/agent/telemetry/traffic"
+	"github.com/cuemby/warren/internal/texts"
 )
 
 // Machine holds the counters of the whole machine.
@@ -22,6 +24,8 @@ type Machine struct {
 	Memory, TotalMemory uint64
 	// Received and Sent count bytes on the external links.
 	Received, Sent uint64
+	// MemoryStall and DiskStall count the time in which processes have waited for memory or for a disk.
+	MemoryStall, DiskStall time.Duration
 }
 
 func readMachine() (m Machine, err error) {
@@ -39,6 +43,7 @@ func readMachine() (m Machine, err error) {
 	if err != nil {
 		return Machine{}, fmt.Errorf("read memory usage: %w", err)
 	}
+	m.MemoryStall, m.DiskStall = readStall("memory"), readStall("io")
 	links, err := traffic.Here()
 	if err != nil {
 		return Machine{}, err
@@ -131,4 +136,13 @@ func externalLinks(links map[string]traffic.Traffic, sys string) []string {
 func isKind(sys, name, kind string) bool {
 	text, err := os.ReadFile(filepath.Join(sys, name, "uevent"))
 	return err == nil && strings.Contains(string(text), "DEVTYPE="+kind)
+}
+
+// readStall returns for how long at least one process has waited for a resource since the boot. It returns
+// 0 if the kernel has no pressure stall information. The file's first line ends with total=MICROSECONDS.
+func readStall(resource string) time.Duration {
+	text, _ := os.ReadFile("/proc/pressure/" + resource)
+	_, total, _ := strings.Cut(texts.FirstLine(string(text)), "total=")
+	micros, _ := strconv.ParseInt(total, 10, 64)
+	return time.Duration(micros) * time.Microsecond
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/command"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/view"
+	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -36,7 +38,10 @@ func (f *RestoreFlags) choice(ctx context.Context, s *command.Session) (choice *
 		}
 	}
 	if f.At != nil && *f.At != "now" { // the newest backup does not depend on this computer's clock
-		at, err := parseAt(*f.At, s.Now())
+		_, at, err := times.ParsePast(*f.At, s.Now()) // 03:00 includes the backup that has begun at 03:00:02
+		if errors.Is(err, times.ErrNoTime) {
+			err = fmt.Errorf("%w; for an id, use --backup", err)
+		}
 		if err != nil {
 			return nil, failure.Usagef("--at %q: %w", *f.At, err)
 		}

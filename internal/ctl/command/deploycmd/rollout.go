@@ -10,6 +10,7 @@ import (
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/progress"
 	"github.com/cuemby/warren/internal/ctl/output/view"
+	"github.com/cuemby/warren/internal/model/specs"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -169,10 +170,12 @@ func (c *ServiceDiff) Run(ctx context.Context, s *command.Session) error {
 		return output.Value(s.Out, c.Output, view.RevisionDiff{Service: svc.GetSpec().GetName(), From: from, To: to, Changes: changes})
 	}
 	name := func(number uint64) string { return fmt.Sprintf("%s revision %d", svc.GetSpec().GetName(), number) }
+	files := takeFiles(ctx, s, svc.GetSpec().GetLabels()[specs.StackLabel], before, after)
 	diff, err := view.Diff(s.Out, name(from), name(to), before, after)
 	if err != nil {
 		return err
 	}
+	diff += view.DiffLines(s.Out, "", files)
 	if diff == "" {
 		s.Err.Printf("Revisions %d and %d are equal.", from, to)
 	}

@@ -5,6 +5,9 @@ import (
 	"errors"
 	"strconv"
 	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/command"
@@ -78,7 +81,7 @@ var services = command.Completed("service", &command.Kind[*warrenv1.ServiceEntry
 	Words: command.FilterWords{"mode": view.Modes},
 	Table: view.Services,
 	Page: func(ctx context.Context, s *command.Session, e *warrenv1.ServiceEntry) string {
-		return view.Service(e, takenPorts(ctx, s, e.GetService()), s.Now())
+		return view.Service(e, takenPorts(ctx, s, e.GetService()), s.Now()) + memoryAdvice(ctx, s, e.GetService().GetSpec())
 	},
 	// Templates can use the fields of the service directly, as with Docker: {{.Spec}} instead of
 	// {{.Service.Spec}}.
@@ -165,6 +168,16 @@ type ServiceDescribe struct {
 // Run runs the command.
 func (c *ServiceDescribe) Run(ctx context.Context, s *command.Session) error {
 	return services.Inspect(ctx, s, c.Inspect(), c.Services)
+}
+
+// memoryAdvice returns the end of a service's description.
+func memoryAdvice(ctx context.Context, s *command.Session, spec *warrenv1.ServiceSpec) string {
+	const hours = 7 * 24
+	of := &warrenv1.HistorySelection{
+		Object: warrenv1.EventObject_EVENT_OBJECT_SERVICE, Name: spec.GetName(), Since: timestamppb.New(s.Now().Add(-(hours - 1) * time.Hour)),
+	}
+	res, _ := s.History.GetFigures(ctx, &warrenv1.GetFiguresRequest{Of: of, Points: hours}) // older managers have no history
+	return view.MemoryAdvice(spec, res.GetSeries())
 }
 
 // takenPorts returns the published ports of a service that other programs use on some nodes. It

@@ -35,6 +35,7 @@ type Stack struct {
 	Config   StackConfig         `cmd:"" manager:"none" help:"Check Compose files, and print them as one file."`
 	Import   StackImport         `cmd:"" manager:"none" help:"Write Compose files for the stacks of a Docker Swarm."`
 	History  StackHistory        `cmd:"" help:"List the stored deploys of a stack."`
+	Diff     StackDiff           `cmd:"" help:"Show the differences between two deploys of a stack."`
 	Rollback StackRollback       `cmd:"" aliases:"undo" help:"Return a stack to an earlier deploy."`
 	Backup   datacmd.StackBackup `cmd:"" aliases:"backups" help:"Back up a stack with its data, now or on a schedule."`
 	Restore  StackRestore        `cmd:"" help:"Return a stack with its data to a backup."`

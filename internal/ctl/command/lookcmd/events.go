@@ -34,7 +34,8 @@ type Events struct {
 
 // Help returns the text below the usage line.
 func (Events) Help() string {
-	return "Each manager keeps the last 10,000 events since its start. If it no longer has all events that you ask for, a warning gives the time of the oldest one. " +
+	return "Without --since, a manager shows at most the last 10,000 events since its start. --since reaches back for 90 days. " +
+		"If events are missing, a warning gives the time of the oldest one. " +
 		"If you give several filters with the same key, an event must match one of them. Filters with different keys must all match.\n\n" +
 		"Keys: service, node, task (name, id, or at least the first six characters of the id), type or kind (" + strings.Join(eventTypes, ", ") + "), " +
 		"action, and by (the user who caused the event). If you give an unknown action, the error lists all actions.\n" +
@@ -76,7 +77,7 @@ func (c *Events) Run(ctx context.Context, s *command.Session) error {
 }
 
 func (c *Events) request(now time.Time) (*warrenv1.WatchEventsRequest, error) {
-	req := &warrenv1.WatchEventsRequest{NoFollow: !c.Follow}
+	req := &warrenv1.WatchEventsRequest{NoFollow: !c.Follow, Stored: c.Since != ""}
 	var err error
 	if req.Since, err = moment("--since", c.Since, now); err != nil {
 		return nil, err

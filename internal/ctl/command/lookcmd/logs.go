@@ -85,6 +85,9 @@ func moment(flag, text string, now time.Time) (*timestamppb.Timestamp, error) {
 			return timestamppb.New(t), nil
 		}
 	}
+	if t, _, err := times.ParsePast(text, now); err == nil { // the forms of `history`, such as 03:00
+		return timestamppb.New(t), nil
+	}
 	return nil, failure.Usagef("%s %q: use a duration such as 10m or a time such as 2026-11-23T10:00:00Z", flag, text)
 }
 

@@ -28,6 +28,7 @@ type Top struct {
 	Sort     string        `enum:"cpu,memory,network,name" default:"cpu" help:"Sort by cpu, memory, network (largest first) or name (default ${default})." placeholder:"WORD"`
 	Interval time.Duration `default:"1s" help:"Time between updates, at least 200ms (default ${default})." placeholder:"DURATION"`
 	Once     bool          `help:"Print once and exit. This is the default without a terminal."`
+	Since    string        `help:"Show the means and peaks of nodes and services since this time, such as 1h or yesterday." placeholder:"WHEN"`
 	Output   string        `short:"o" enum:"table,json,yaml" default:"table" help:"Output format: table, json or yaml. json and yaml are printed once, with an object for each node." placeholder:"FORM"`
 	What     string        `arg:"" optional:"" enum:"all,nodes,tasks,node,task," default:"all" help:"Show nodes or tasks. Default: both. A user who is limited to a stack sees only the tasks of that stack."`
 
@@ -37,8 +38,8 @@ type Top struct {
 // Help returns the text below the usage line.
 func (Top) Help() string {
 	return "CPU is the number of busy CPU cores in the last interval: 0.5 means half a core. Memory excludes cached file pages that the " +
-		"kernel can free. For tasks with --network host, no network usage is shown. Nodes measure only while this command runs; " +
-		"Ctrl-C ends it.\n\n" +
+		"kernel can free. For tasks with --network host, no network usage is shown. With --since, the tasks of a service are added up. " +
+		"Ctrl-C ends the live view.\n\n" +
 		"Examples:\n\n    warrenctl top\n    warrenctl top tasks --service web --sort memory\n    warrenctl top nodes --once"
 }
 
@@ -54,6 +55,9 @@ func (c *Top) Run(ctx context.Context, s *command.Session) error {
 	}
 	if c.ofStack = pki.IsStackUser(s.User.Role); c.ofStack && !c.onlyNodes() {
 		c.What = "tasks"
+	}
+	if c.Since != "" {
+		return c.past(ctx, s)
 	}
 	if c.Once || c.Output != "table" || !s.Out.Terminal {
 		return c.once(ctx, s)

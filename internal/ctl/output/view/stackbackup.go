@@ -9,12 +9,13 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/texts"
+	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // BackupTimeLayout is the layout of the times of backups. --at accepts it, and the offset keeps it
 // unambiguous when the clocks are set back.
-const BackupTimeLayout = "2006-01-02 15:04:05 -07:00"
+const BackupTimeLayout = times.Layout
 
 // StackBackups returns the table of `stack backup ls`.
 func StackBackups(all []*warrenv1.StackBackup, now time.Time) *output.Table {

@@ -34,6 +34,9 @@ const maxCommand = 8 << 10
 
 // Log is the audit log.
 type Log struct {
+	// Recorded, if set, receives the fields of each record.
+	Recorded func(who caller.Caller, fields map[string]string)
+
 	rules    access.Rules
 	to       []*slog.Logger
 	refusals refusalLimit
@@ -282,6 +285,13 @@ func (l *Log) write(ctx context.Context, e *entry, outcome, failure string) {
 	line.addText("duration", time.Since(e.began).Round(time.Microsecond).String())
 	if unwritten > 0 {
 		line = append(line, slog.Int("unwritten", unwritten))
+	}
+	if l.Recorded != nil {
+		fields := make(map[string]string, len(line))
+		for _, a := range line {
+			fields[a.Key] = a.Value.String()
+		}
+		l.Recorded(who, fields)
 	}
 	// The methods of slog.Logger would also look up the caller's line of code, which is always this one.
 	record := slog.NewRecord(time.Now(), slog.LevelInfo, "write", 0)

@@ -12,14 +12,15 @@ import (
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
-// ConnectForBackups returns a client of the manager at an address. Encrypted data cannot be compressed.
-func (e *Enrollment) ConnectForBackups(addr string) (client *connect.Client, closeClient func()) {
+// ConnectToManager returns a client of the manager at an address. It does not compress, because most
+// of the data is encrypted.
+func (e *Enrollment) ConnectToManager(addr string) (client *connect.Client, closeClient func()) {
 	return connectTo(addr, e.o.Credentials.ClientConfig(), rpc.Uncompressed)
 }
 
 // ReadBackupFile returns the file of a backup from the disk of the manager at an address.
 func (e *Enrollment) ReadBackupFile(ctx context.Context, addr string, req *warrenv1.ReadBackupFileRequest) (io.ReadCloser, error) {
-	client, closeClient := e.ConnectForBackups(addr)
+	client, closeClient := e.ConnectToManager(addr)
 	stream, err := warrenv1connect.NewVolumeServiceClient(client).ReadBackupFile(ctx, req)
 	if err != nil {
 		closeClient()

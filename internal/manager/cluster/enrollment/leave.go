@@ -15,6 +15,7 @@ import (
 	"github.com/cuemby/warren/internal/daemon/dataformat"
 	"github.com/cuemby/warren/internal/manager/backup"
 	"github.com/cuemby/warren/internal/manager/cluster/raftnode"
+	"github.com/cuemby/warren/internal/manager/history/historydb"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/consensus"
@@ -159,6 +160,7 @@ func (e *Enrollment) forgetFiles() error {
 		}
 	}
 	e.loadWitness()
+	failed = append(failed, historydb.Delete(e.o.DataDir))
 	return errors.Join(append(failed, e.o.Identity.Delete(), e.o.Listener.ForgetAdvertised(), consensus.Forget(e.o.DataDir))...)
 }
 

@@ -1,6 +1,7 @@
 package alerts
 
 import (
+	"github.com/cuemby/warren/internal/manager/rules/condition"
 	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -25,6 +26,6 @@ func (f *findings) address(address *warrenv1.FloatingAddress) {
 	f.describe(warrenv1.EventObject_EVENT_OBJECT_ADDRESS, id, id, nil)
 	f.wake(f.OfAddress(address).GetValidUntil().AsTime())
 	for _, wrong := range f.AddressProblems(address) {
-		f.watch(f.add(wrong.Kind, "address %s %s%s", id, verb(wrong.GetState()), because(wrong.GetReason())), wrong)
+		f.watch(f.add(wrong.Kind, "address %s %s%s", id, condition.Verb(wrong.GetState()), because(wrong.GetReason())), wrong)
 	}
 }

@@ -47,7 +47,7 @@ func (f *findings) managers() {
 			continue
 		}
 		if specs.IsProblem(c.GetState()) {
-			p := f.add("degraded-"+id, "manager %s %s%s", name, verb(c.GetState()), because(c.GetReason()))
+			p := f.add("degraded-"+id, "manager %s %s%s", name, condition.Verb(c.GetState()), because(c.GetReason()))
 			p.with(c)
 			p.from = c.GetSince().AsTime().Add(condition.OutageTime)
 		}
@@ -62,7 +62,7 @@ func (f *findings) managers() {
 		slices.SortStableFunc(faults, func(a, b fault) int { return a.GetSince().AsTime().Compare(b.GetSince().AsTime()) })
 		var names []string
 		for _, m := range faults {
-			names = append(names, m.name+" "+verb(m.GetState()))
+			names = append(names, m.name+" "+condition.Verb(m.GetState()))
 		}
 		f.about = cluster
 		p := f.add("quorum", "no other manager can fail: of %d managers, %s", managers, strings.Join(names, ", "))

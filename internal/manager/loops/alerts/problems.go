@@ -184,7 +184,7 @@ func (f *findings) service(service *warrenv1.Service) {
 	f.rollback(service, p.GetRunsToEnd())
 	paused := f.pausedRollout(service, p, c)
 	if wrong := f.ServiceProblem(service, p, worked); wrong != nil {
-		stuck := f.add("stuck", "service %s %s%s", name, verb(wrong.GetState()), because(wrong.GetReason()))
+		stuck := f.add("stuck", "service %s %s%s", name, condition.Verb(wrong.GetState()), because(wrong.GetReason()))
 		stuck.repeatable = true
 		if f.watch(stuck, *wrong); paused {
 			stuck.from = time.Time{}
@@ -207,7 +207,7 @@ func (f *findings) pausedRollout(service *warrenv1.Service, p *warrenv1.ServiceP
 	found.State = condition.Degraded
 	if isOutage(c.GetState()) {
 		found.with(c)
-		found.Problem += "; the service " + verb(c.GetState())
+		found.Problem += "; the service " + condition.Verb(c.GetState())
 		found.from = c.GetSince().AsTime().Add(condition.OutageTime)
 	}
 	found.Remedy = f.RolloutRemedy(service, p)
@@ -257,7 +257,7 @@ func (f *findings) node(node *warrenv1.Node) {
 	f.describe(warrenv1.EventObject_EVENT_OBJECT_NODE, id, name, nil)
 	f.wake(f.OfNode(node).GetValidUntil().AsTime())
 	for _, wrong := range f.NodeProblems(node) {
-		p := f.add(wrong.Kind, "node %s %s", name, verb(wrong.GetState()))
+		p := f.add(wrong.Kind, "node %s %s", name, condition.Verb(wrong.GetState()))
 		if f.watch(p, wrong); wrong.Kind != "down" {
 			p.Problem += because(wrong.GetReason())
 		}
@@ -301,14 +301,6 @@ func (f *findings) schedule(schedule *warrenv1.Schedule) {
 // isOutage reports whether an object in this state does not work at all.
 func isOutage(state warrenv1.ConditionState) bool {
 	return state == condition.Down || state == condition.Failed
-}
-
-// verb returns "is down", "is degraded" or "has failed".
-func verb(state warrenv1.ConditionState) string {
-	if state == condition.Failed {
-		return "has failed"
-	}
-	return "is " + texts.Enum(state)
 }
 
 // because returns ": TEXT", or nothing if there is no text. The text may come from a program.

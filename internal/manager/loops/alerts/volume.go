@@ -52,5 +52,5 @@ func (f *findings) volume(volume *warrenv1.Volume) {
 		since = m.GetMeta().GetUpdatedAt()
 	}
 	wrong.From = since.AsTime().Add(wrong.Wait)
-	f.watch(f.add("mirror", "volume %s %s%s", name, verb(c.GetState()), because(c.GetReason())), wrong)
+	f.watch(f.add("mirror", "volume %s %s%s", name, condition.Verb(c.GetState()), because(c.GetReason())), wrong)
 }

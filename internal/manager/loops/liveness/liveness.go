@@ -206,7 +206,7 @@ func decide(s state.Snapshot, nodeID string, now, leading time.Time) (*state.Tra
 		state.Update(transaction, n, func(n *warrenv1.Node) {
 			n.Status.Stopped = n.Status.State == warrenv1.NodeState_NODE_STATE_DISCONNECTED
 			n.Status.State, n.Status.ShuttingDown = warrenv1.NodeState_NODE_STATE_DOWN, false
-			n.Status.Since = timestamppb.New(now)
+			n.Status.Since, n.Status.AnsweredAt = timestamppb.New(now), timestamppb.New(since)
 			n.Status.Message = fmt.Sprintf("it was marked as down after %s of silence", silent)
 		})
 		// The same transaction updates the node's tasks, so that they receive no new connections

@@ -7,5 +7,5 @@ import (
 )
 
 func TestDocumentationFigures(t *testing.T) {
-	manual.Says(t, "monitoring", "the last {} events", capacity)
+	manual.Says(t, "what-happened", "the last {} events", capacity)
 }

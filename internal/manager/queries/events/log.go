@@ -152,6 +152,9 @@ type Reader struct {
 	Details bool
 	// Scope makes Take skip the events about objects outside it.
 	Scope scope.Scope
+	// Created contains when the stacks in Scope were created. Take skips the events of earlier stacks with
+	// the same names, except for pushed images, which stay.
+	Created map[string]time.Time
 
 	log  *Log
 	next uint64
@@ -171,7 +174,8 @@ func (r *Reader) Take(limit int) ([]*warrenv1.Event, error) {
 	var events []*warrenv1.Event
 	for ; r.next < r.log.next && len(events) < limit; r.next++ {
 		e := r.log.ring[r.next%capacity]
-		if !r.Scope.HasStack(e.stack) {
+		earlier := e.GetTime().AsTime().Before(r.Created[e.stack]) && e.GetObject() != warrenv1.EventObject_EVENT_OBJECT_IMAGE
+		if !r.Scope.HasStack(e.stack) || earlier {
 			continue
 		}
 		if r.Details {

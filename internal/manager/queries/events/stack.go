@@ -8,10 +8,19 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// stackOf returns the stack of the object that an event is about, or "". The change c has caused the
+// stackOf is like StackOf, but also knows the stacks of removed volumes, whose data the nodes delete later.
+func (l *Log) stackOf(s state.Snapshot, c state.Change, e *warrenv1.Event) string {
+	stack := StackOf(s, c, e)
+	if stack == "" && e.GetObject() == warrenv1.EventObject_EVENT_OBJECT_VOLUME && s.Volume(e.GetObjectId()) == nil {
+		return l.lastStack(e.GetObjectId())
+	}
+	return stack
+}
+
+// StackOf returns the stack of the object that an event is about, or "". The change c has caused the
 // event, and s is the state after it. The log stores the result, because the object may be removed,
 // or its name may belong to another stack, when somebody reads the event.
-func (l *Log) stackOf(s state.Snapshot, c state.Change, e *warrenv1.Event) string {
+func StackOf(s state.Snapshot, c state.Change, e *warrenv1.Event) string {
 	switch e.GetObject() {
 	case warrenv1.EventObject_EVENT_OBJECT_NODE:
 		return ""
@@ -34,10 +43,7 @@ func (l *Log) stackOf(s state.Snapshot, c state.Change, e *warrenv1.Event) strin
 	case *warrenv1.Image:
 		return cmp.Or(o.GetStack(), scope.StackOfImage(o.GetMeta().GetId()))
 	case *warrenv1.VolumeCopy, *warrenv1.Mirror:
-		if volume := s.Volume(e.GetObjectId()); volume != nil {
-			return scope.StackOf(volume.GetSpec())
-		}
-		return l.lastStack(e.GetObjectId()) // nodes delete the data after the volume was removed
+		return scope.StackOf(s.Volume(e.GetObjectId()).GetSpec())
 	}
 	return ""
 }

@@ -162,7 +162,11 @@ func (h *Handler) ListStackDeploys(_ context.Context, req *warrenv1.ListStackDep
 	if _, err := FindStack(s, req.GetName()); err != nil {
 		return nil, err
 	}
-	return &warrenv1.ListStackDeploysResponse{Deploys: withAutomaticUpdates(s, req.GetName())}, nil
+	deploys := withAutomaticUpdates(s, req.GetName())
+	for _, d := range deploys {
+		d.Spec = WithFileSizes(s, h.Authority.OpenSecret, d.GetSpec())
+	}
+	return &warrenv1.ListStackDeploysResponse{Deploys: deploys}, nil
 }
 
 // WatchStack implements warrenv1connect.StackServiceHandler.

@@ -123,3 +123,18 @@ func (p *stackPlan) keepFiles(path string) string {
 func (p *stackPlan) incomplete() bool {
 	return len(p.missingValues()) > 0 || slices.ContainsFunc(p.files, (*warrenv1.FilesPlan).GetMissing)
 }
+
+// WithFileSizes returns a copy of a deploy's content in which sent files have their sizes. The function
+// `open` decrypts a secret.
+func WithFileSizes(s state.Snapshot, open func(state.Snapshot, string, uint64) ([]byte, error), spec *warrenv1.StackSpec) *warrenv1.StackSpec {
+	spec = proto.CloneOf(spec)
+	for _, secret := range spec.GetSecrets() {
+		if secret.GetSpec().GetKind() != specs.FilesKind {
+			continue
+		}
+		if content, err := open(s, secretIDOf(secret), secret.GetVersion()); err == nil { // otherwise the size is unknown
+			secret.SizeBytes = new(packedFiles(secretIDOf(secret), content).GetSizeBytes())
+		}
+	}
+	return spec
+}

@@ -27,7 +27,7 @@ func (s Judge) OfService(service *warrenv1.Service, p *warrenv1.ServiceProgress)
 // withDependencies returns the condition of a service without the objects that it affects. The
 // caller must not change the result.
 func (s Judge) withDependencies(service *warrenv1.Service) *warrenv1.Condition {
-	return s.withRoutes(service, s.withDependsOn(service))
+	return s.withRoutes(service, s.withOutage(service, s.withDependsOn(service)))
 }
 
 // withDependsOn is like withDependencies, but ignores the auth services and the maintenance of routes.

@@ -121,8 +121,9 @@ func (s Judge) machineCauses(n *warrenv1.Node) causes {
 	switch status.GetState() {
 	case warrenv1.NodeState_NODE_STATE_DOWN:
 		all.add(cause{
-			rank: nodeDown, state: Down, at: since, message: "has not answered" + s.since(status.GetSince()) + reasonSuffix(status.GetMessage()),
-			remedy: fmt.Sprintf("start the machine and its warren-agent, and see that it reaches a manager; %s", s.removal(n)),
+			rank: nodeDown, state: Down, at: since,
+			message: "has not answered" + s.since(cmp.Or(status.GetAnsweredAt(), status.GetSince())) + reasonSuffix(status.GetMessage()),
+			remedy:  fmt.Sprintf("start the machine and its warren-agent, and see that it reaches a manager; %s", s.removal(n)),
 		})
 	case warrenv1.NodeState_NODE_STATE_UNKNOWN, warrenv1.NodeState_NODE_STATE_DISCONNECTED:
 		state := Degraded

@@ -59,6 +59,8 @@ func (s Judge) ServiceProblem(service *warrenv1.Service, p *warrenv1.ServiceProg
 	c, own := s.OfService(service, p), s.own(service, p)
 	found := &Problem{Condition: c}
 	switch awaits := specs.AwaitsDependencies(service); {
+	case s.hasOutage(service): // it has already lasted for a minute
+		found.From = service.GetOutage().GetSince().AsTime()
 	case specs.IsProblem(own.GetState()) && !awaits:
 		v := s.survey(service, p)
 		found.Planned = own.GetState() == Down && len(v.faults) == 0 && !v.unplanned

@@ -188,6 +188,9 @@ func (s Judge) maintenanceCause(service *warrenv1.Service) cause {
 
 // routeNotes adds what `why` says about the routes of a service, in addition to routeCauses.
 func (s Judge) routeNotes(all *causes, service *warrenv1.Service) {
+	if s.hasOutage(service) {
+		all.add(s.outageCause(service))
+	}
 	if service.GetMaintenance() != nil {
 		all.add(s.maintenanceCause(service))
 	}

@@ -55,7 +55,7 @@ func (s Judge) ofServices(stack *warrenv1.Stack) *warrenv1.Condition {
 		return s.condition(Working, changed, nil)
 	}
 	worst := slices.MaxFunc(services, s.compare)
-	of := s.own(worst, nil)
+	of := s.withOutage(worst, s.own(worst, nil))
 	c := &warrenv1.Condition{State: of.GetState(), Since: of.GetSince(), Remedy: of.GetRemedy()}
 	if c.GetState() != Working && of.GetReason() != "" {
 		c.Reason = "service " + worst.GetSpec().GetName() + ": " + of.GetReason()
@@ -147,6 +147,6 @@ func (s Judge) servicesOf(stack *warrenv1.Stack) []*warrenv1.Service {
 // compare orders services by their own conditions, from good to bad. So a service with a problem of its
 // own is worse than the services that depend on it.
 func (s Judge) compare(a, b *warrenv1.Service) int {
-	x, y := s.own(a, nil), s.own(b, nil)
+	x, y := s.withOutage(a, s.own(a, nil)), s.withOutage(b, s.own(b, nil))
 	return cmp.Or(severity(x.GetState())-severity(y.GetState()), x.GetSince().AsTime().Compare(y.GetSince().AsTime()))
 }

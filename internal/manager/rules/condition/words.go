@@ -89,3 +89,11 @@ func shortDigestsInText(remedy string) string {
 	}
 	return strings.Join(parts, "`")
 }
+
+// Verb returns "is down", "is degraded" or "has failed".
+func Verb(is warrenv1.ConditionState) string {
+	if is == Failed {
+		return "has failed"
+	}
+	return "is " + texts.Enum(is)
+}

@@ -25,12 +25,14 @@ const (
 	writeWait = time.Second
 )
 
-// Options configures a Worker. All fields are required.
+// Options configures a Worker.
 type Options struct {
 	Store    *state.Store
 	Proposer state.Proposer
 	Sender   *Sender
 	Logger   *slog.Logger
+	// Sent, which may be nil, receives the alerts that a receiver has accepted.
+	Sent func(s state.Snapshot, receiver string, alerts []*warrenv1.Alert)
 }
 
 // Worker sends the messages that the state contains.
@@ -97,6 +99,9 @@ func (w *Worker) deliver(ctx context.Context, name string) {
 			return
 		}
 		accepted, err := w.o.Sender.Send(ctx, s, receiver, batch.Alerts)
+		if w.o.Sent != nil {
+			w.o.Sent(s, name, batch.Alerts[:len(accepted)])
+		}
 		if ctx.Err() != nil {
 			return
 		}

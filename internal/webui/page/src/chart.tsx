@@ -4,6 +4,14 @@ import { useSignal } from "@preact/signals";
 export interface Point {
 	at: number; // in ms since 1970
 	value: number | undefined; // undefined if no node has a sample for this time
+	peak?: number | undefined;
+}
+
+// Mark is a change or a failure on the time axis.
+export interface Mark {
+	at: number;
+	bad: boolean;
+	text: string;
 }
 
 // roundedUp returns the top of an axis: a round number whose half is round too.
@@ -13,13 +21,17 @@ function roundedUp(n: number, base: number): number {
 	return unit * (steps.find((step) => step * unit >= n) ?? base);
 }
 
-const clock = (at: number) =>
-	new Date(at).toLocaleTimeString(undefined, { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
+// clock returns the time of day, after the date if that is not today.
+export function clock(at: number) {
+	const today = new Date(at).toDateString() === new Date().toDateString();
+	const day = today ? {} : ({ month: "short", day: "numeric" } as const);
+	return new Date(at).toLocaleString(undefined, { ...day, hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
+}
 
 // lines returns the parts of the curve between gaps, in a box of 100 by 100.
-function lines(points: Point[], top: number): [number, number][][] {
+function lines(points: Point[], top: number, field: "value" | "peak"): [number, number][][] {
 	const parts: [number, number][][] = [[]];
-	for (const [i, { value }] of points.entries()) {
+	for (const [i, { [field]: value }] of points.entries()) {
 		if (value === undefined) parts.push([]);
 		else parts.at(-1)?.push([(100 * i) / (points.length - 1), 100 - 100 * Math.min(1, value / top)]);
 	}
@@ -34,6 +46,7 @@ function lines(points: Point[], top: number): [number, number][][] {
 export function Chart(props: {
 	name: string;
 	points: Point[];
+	marks: Mark[];
 	format: (n: number) => string;
 	least: number;
 	base?: number;
@@ -41,9 +54,14 @@ export function Chart(props: {
 }) {
 	const { points, format } = props;
 	const pointed = useSignal<number | undefined>(undefined);
-	const peak = Math.max(0, ...points.map((p) => p.value ?? 0));
+	const peak = Math.max(0, ...points.map((p) => p.peak ?? p.value ?? 0));
 	const top = roundedUp(Math.max(peak, props.least), props.base ?? 10);
-	const shown = points.at(pointed.value ?? -1);
+	// A minute arrives some seconds after its end.
+	const shown =
+		pointed.value === undefined ? points.slice(-3).findLast((p) => p.value !== undefined) : points[pointed.value];
+	const [begin, end] = [points[0]?.at ?? 0, points.at(-1)?.at ?? 1];
+	const x = (m: Mark) => Math.min(100, Math.round((200 * (m.at - begin)) / (end - begin)) / 2);
+	const marks = new Map(props.marks.map((m) => [`${x(m)} ${m.bad}`, m]));
 	const times = [points[0], points[points.length >> 1], points.at(-1)];
 	const point = (e: PointerEvent) => {
 		const box = (e.currentTarget as Element).getBoundingClientRect();
@@ -54,7 +72,12 @@ export function Chart(props: {
 			<figcaption>
 				{props.name}{" "}
 				<span>
-					{pointed.value !== undefined && shown && <small>{clock(shown.at)} </small>}
+					{pointed.value !== undefined && shown && (
+						<small>
+							{clock(shown.at)}
+							{shown.peak !== undefined && `, peak ${format(shown.peak)}`}{" "}
+						</small>
+					)}
 					<strong>{shown?.value === undefined ? "no data" : format(shown.value)}</strong>
 				</span>
 			</figcaption>
@@ -74,7 +97,15 @@ export function Chart(props: {
 				}}
 			>
 				<path class="grid" d="M0 0H100M0 50H100M0 100H100" />
-				{lines(points, top).map((line) => (
+				{[...marks].map(([key, m]) => (
+					<path key={key} class={m.bad ? "mark failed" : "mark"} d={`M${x(m)} 0V100`}>
+						<title>{m.text}</title>
+					</path>
+				))}
+				{lines(points, top, "peak").map((line) => (
+					<polyline key={`peak${line[0]?.[0]}`} class="peak" points={line.join(" ")} />
+				))}
+				{lines(points, top, "value").map((line) => (
 					<g key={line[0]?.[0]}>
 						<polygon points={`${line[0]?.[0]},100 ${line.join(" ")} ${line.at(-1)?.[0]},100`} />
 						<polyline points={line.join(" ")} />

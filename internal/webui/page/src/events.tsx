@@ -12,7 +12,7 @@ import { Table } from "./table.tsx";
 import { millis, shortDigests, word } from "./text.ts";
 import { Age, Failure } from "./ui.tsx";
 
-// day is the time that the page looks back, in ms. Managers keep the last 10,000 events.
+// day is the time that the page looks back, in ms.
 const day = 24 * 3600 * 1000;
 const maxEvents = 1000;
 // A view may have loaded its object before its stream of events is open. So the stream starts this long
@@ -59,7 +59,7 @@ export function Events({ about, name }: { about?: MessageInitShape<typeof WatchE
 		list.value = [];
 		error.value = "";
 		(async () => {
-			const request = { since: timestampFromMs(now() - day), ...about };
+			const request = { since: timestampFromMs(now() - day), stored: true, ...about };
 			for await (const m of events.watchEvents(request, { signal: abort.signal })) {
 				const found = m.events.filter((e) => !name || e.objectName === name).reverse();
 				if (found.length > 0) list.value = [...found, ...list.value].slice(0, maxEvents);

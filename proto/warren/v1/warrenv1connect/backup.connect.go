@@ -118,7 +118,7 @@ type BackupServiceClient interface {
 	BackUpStack(context.Context, *v1.BackUpStackRequest) (BackupServiceBackUpStackClientStream, error)
 	// Lists the backups of a stack, newest first. The stack need not exist.
 	ListStackBackups(context.Context, *v1.ListStackBackupsRequest) (*v1.ListStackBackupsResponse, error)
-	// Returns a stack to a backup. Everything changes, or nothing.
+	// Restores a stack from a backup. Either all changes are applied, or none.
 	RestoreStack(context.Context, *v1.RestoreStackRequest) (BackupServiceRestoreStackClientStream, error)
 	// Creates an isolated copy of a stack under another name, or renews such a copy.
 	CopyStack(context.Context, *v1.CopyStackRequest) (BackupServiceCopyStackClientStream, error)
@@ -249,7 +249,7 @@ type BackupServiceHandler interface {
 	BackUpStack(context.Context, *v1.BackUpStackRequest, BackupServiceBackUpStackServerStream) error
 	// Lists the backups of a stack, newest first. The stack need not exist.
 	ListStackBackups(context.Context, *v1.ListStackBackupsRequest) (*v1.ListStackBackupsResponse, error)
-	// Returns a stack to a backup. Everything changes, or nothing.
+	// Restores a stack from a backup. Either all changes are applied, or none.
 	RestoreStack(context.Context, *v1.RestoreStackRequest, BackupServiceRestoreStackServerStream) error
 	// Creates an isolated copy of a stack under another name, or renews such a copy.
 	CopyStack(context.Context, *v1.CopyStackRequest, BackupServiceCopyStackServerStream) error

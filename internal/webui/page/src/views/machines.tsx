@@ -9,7 +9,7 @@ import { nodeRole, nodeTags, taskState } from "../service.ts";
 import { allNodes, collator, taskCount, tasksByNode } from "../state.ts";
 import { count } from "../text.ts";
 import { Age, Meter, NodeLink, Panel, Tags, type Tone } from "../ui.tsx";
-import { type Samples, shares, usageAt } from "../usage.tsx";
+import { type Samples, shares, usageOf } from "../usage.tsx";
 
 const none: TaskSummary[] = [];
 
@@ -22,7 +22,7 @@ export function Machines({ samples }: { samples: Samples }) {
 			{allNodes.value.length === 0 && <p class="empty">No nodes yet. Add a machine: warrenctl machine add root@HOST</p>}
 			<div class="machines">
 				{problemsFirst(allNodes.value).map((n) => (
-					<Machine key={n.id} node={n} tasks={tasksByNode.value.get(n.id) ?? none} usage={usageAt(samples.get(n.id))} />
+					<Machine key={n.id} node={n} tasks={tasksByNode.value.get(n.id) ?? none} usage={usageOf(samples.get(n.id))} />
 				))}
 			</div>
 		</Panel>

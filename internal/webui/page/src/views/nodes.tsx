@@ -6,12 +6,13 @@ import { Events } from "../events.tsx";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { NodeAvailability, NodeService, type NodeSpec } from "../gen/warren/v1/node_pb.ts";
 import type { NodeSummary, TaskSummary } from "../gen/warren/v1/overview_pb.ts";
+import { History } from "../history.tsx";
 import { nodeRole, nodeTags, taskState } from "../service.ts";
 import { allNodes, allVolumes, collator, tasksByNode } from "../state.ts";
 import { type Column, Table } from "../table.tsx";
 import { bytes, count, millis } from "../text.ts";
 import { Age, Facts, Meter, NodeLink, Page, Panel } from "../ui.tsx";
-import { MachineCharts, shares, usageAt, usageColumns, useMachines, useTasks } from "../usage.tsx";
+import { shares, usageColumns, usageOf, useMachines, useTasks } from "../usage.tsx";
 import { MoreCauses } from "../why.tsx";
 
 const processors = (n: NodeSummary) => count(Number(n.nanoCpus) / 1e9, "core");
@@ -20,7 +21,7 @@ export function Nodes() {
 	const samples = useMachines();
 	const use = (name: keyof typeof shares, size: (n: NodeSummary) => string): Column<NodeSummary> => {
 		const share = (n: NodeSummary) => {
-			const usage = toneOf(n.condition) !== "bad" && usageAt(samples.get(n.id));
+			const usage = toneOf(n.condition) !== "bad" && usageOf(samples.get(n.id));
 			return usage ? shares[name]([usage]) : -1;
 		};
 		const cell = (n: NodeSummary) => (
@@ -32,7 +33,7 @@ export function Nodes() {
 		return { name, cell, sort: (n) => -share(n) };
 	};
 	const diskSize = (n: NodeSummary) => {
-		const size = usageAt(samples.get(n.id))?.totalDiskBytes;
+		const size = usageOf(samples.get(n.id))?.totalDiskBytes;
 		return size ? bytes(size) : "";
 	};
 	return (
@@ -100,7 +101,7 @@ export function NodePage({ name }: { name: string }) {
 					],
 				]}
 			/>
-			<Charts node={n.id} />
+			<History object={EventObject.NODE} name={n.hostname} />
 			<Panel title="Tasks">
 				<Tasks node={n} />
 			</Panel>
@@ -110,8 +111,6 @@ export function NodePage({ name }: { name: string }) {
 		</Page>
 	);
 }
-
-const Charts = ({ node }: { node: string }) => <MachineCharts of={useMachines([node])} />;
 
 function Tasks({ node }: { node: NodeSummary }) {
 	const used = useTasks({ node: node.id });

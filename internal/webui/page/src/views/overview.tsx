@@ -1,4 +1,5 @@
 // The first view: is all well, and what is not?
+
 import { useSignal } from "@preact/signals";
 import { Link } from "wouter-preact";
 import { alerts, clusters } from "../api.ts";
@@ -16,6 +17,7 @@ import {
 import { type Condition, ConditionState } from "../gen/warren/v1/condition_pb.ts";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { ServiceKind } from "../gen/warren/v1/overview_pb.ts";
+import { History } from "../history.tsx";
 import { serviceTags } from "../service.ts";
 import {
 	allManagers,
@@ -30,7 +32,7 @@ import {
 } from "../state.ts";
 import { count } from "../text.ts";
 import { For, Loaded, marked, Notices, Page, Panel, ServiceLink, Tags } from "../ui.tsx";
-import { MachineCharts, useMachines } from "../usage.tsx";
+import { useMachines } from "../usage.tsx";
 import { useAlertInputs } from "./alerts.tsx";
 import { Machines } from "./machines.tsx";
 
@@ -63,7 +65,7 @@ function Usage() {
 	return (
 		<>
 			<Machines samples={samples} />
-			<MachineCharts of={samples} />
+			<History object={EventObject.CLUSTER} name="" />
 		</>
 	);
 }

@@ -1,4 +1,5 @@
 // One service or job: tasks, output, revisions, events.
+
 import { signal } from "@preact/signals";
 import { useMemo } from "preact/hooks";
 import { Link } from "wouter-preact";
@@ -14,13 +15,14 @@ import { ServiceKind, type ServiceSummary } from "../gen/warren/v1/overview_pb.t
 import { RouteService } from "../gen/warren/v1/route_pb.ts";
 import { type RevisionEntry, RolloutState, ServiceService } from "../gen/warren/v1/service_pb.ts";
 import { type TaskEntry, TaskState } from "../gen/warren/v1/task_pb.ts";
+import { History } from "../history.tsx";
 import { Logs } from "../logs.tsx";
 import { chosenImage, running, serviceTags, taskFacts, taskState } from "../service.ts";
 import { findService, may, tasksByService } from "../state.ts";
 import { Table } from "../table.tsx";
 import { millis, quote, word } from "../text.ts";
 import { Age, Badge, Copy, Facts, Image, Loaded, marked, NodeLink, Page, Panel, Site } from "../ui.tsx";
-import { ServiceCharts, usageColumns, useTasks } from "../usage.tsx";
+import { usageColumns, useTasks } from "../usage.tsx";
 import { MoreCauses } from "../why.tsx";
 
 const tabs = { "": "Tasks", logs: "Logs", revisions: "Revisions", events: "Events", settings: "Settings" };
@@ -62,7 +64,7 @@ export function ServicePage({ name, tab = "" }: { name: string; tab?: string }) 
 function Tasks({ service }: { service: ServiceSummary }) {
 	return (
 		<>
-			<ServiceCharts service={service.id} web={service.routes.length > 0} />
+			<History object={EventObject.SERVICE} name={service.name} web={service.routes.length > 0} />
 			<TaskTable service={service} />
 		</>
 	);

@@ -1,4 +1,5 @@
 // Stacks, their services and their deploys.
+
 import { equals } from "@bufbuild/protobuf";
 import { Link } from "wouter-preact";
 import { Act } from "../act.tsx";
@@ -11,6 +12,7 @@ import { EventObject } from "../gen/warren/v1/event_pb.ts";
 import { ServiceKind } from "../gen/warren/v1/overview_pb.ts";
 import { ServiceSpecSchema } from "../gen/warren/v1/service_pb.ts";
 import { type StackDeploy, type StackEntry, StackService, type StackSpec } from "../gen/warren/v1/stack_pb.ts";
+import { History } from "../history.tsx";
 import { allServices, allStacks } from "../state.ts";
 import { Table } from "../table.tsx";
 import { millis } from "../text.ts";
@@ -115,6 +117,7 @@ export function StackPage({ name }: { name: string }) {
 					<LastRehearsal run={stack?.lastRehearsal} />
 				</p>
 			)}
+			<History object={EventObject.STACK} name={name} />
 			<Panel title="Deploys">
 				<Loaded load={(signal) => stacks.listStackDeploys({ name }, { signal })} inputs={[name, changes]}>
 					{({ deploys }) => (

@@ -61,8 +61,8 @@ export type StackCopy = Message<"warren.v1.StackCopy"> & {
   nodePaths: { [key: string]: boolean };
 
   /**
-   * The name of a service of the original that has host access. The copy has the same secrets, so it
-   * is reserved for the same users.
+   * The name of a service of the original that has host access. The copy has the same secrets, so
+   * the copy is restricted to the same users as that service.
    *
    * @generated from field: string host_access_of = 7;
    */
@@ -90,7 +90,7 @@ export const StackCopySchema: GenMessage<StackCopy> = /*@__PURE__*/
  */
 export type CopyOpenings = Message<"warren.v1.CopyOpenings"> & {
   /**
-   * The host names of the copy's routes, by those of the original.
+   * Maps host names of the original's routes to the host names that the copy uses instead.
    *
    * @generated from field: map<string, string> routes = 1;
    */

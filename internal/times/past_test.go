@@ -1,11 +1,9 @@
-package datacmd
+package times
 
 import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/cuemby/warren/internal/ctl/output/view"
 )
 
 func zone(t testing.TB, name string) *time.Location {
@@ -18,7 +16,7 @@ func zone(t testing.TB, name string) *time.Location {
 }
 
 // In Berlin, the clocks skipped 02:00 to 03:00 on 2026-03-29, and repeated this hour on 2026-10-25.
-func TestParseAt(t *testing.T) {
+func TestParsePast(t *testing.T) {
 	const autumn, spring = "2026-10-25T11:00:00Z", "2026-03-29T10:00:00Z"
 	for _, c := range [][3]string{
 		{autumn, "10m ago", "10-25 10:50:00"},
@@ -46,7 +44,7 @@ func TestParseAt(t *testing.T) {
 		{autumn, "", "write a past time"},
 	} {
 		now, _ := time.Parse(time.RFC3339, c[0])
-		at, err := parseAt(c[1], now.In(zone(t, "Europe/Berlin")))
+		_, at, err := ParsePast(c[1], now.In(zone(t, "Europe/Berlin")))
 		got := at.UTC().Format(time.DateTime)
 		if err != nil {
 			got = err.Error()
@@ -62,7 +60,7 @@ func TestListedTimeChoosesItsBackup(t *testing.T) {
 	for _, name := range []string{"Europe/Berlin", "America/Santiago", "Australia/Lord_Howe"} {
 		now = now.In(zone(t, name))
 		for made := now.AddDate(-1, 0, 0); made.Before(now); made = made.Add(59*time.Minute + 1234*time.Millisecond) {
-			at, err := parseAt(made.Format(view.BackupTimeLayout), now)
+			_, at, err := ParsePast(made.Format(Layout), now)
 			if err != nil || at.Before(made) || at.Sub(made) >= time.Second {
 				t.Fatalf("%v: got %v, %v", made, at, err)
 			}
@@ -70,14 +68,23 @@ func TestListedTimeChoosesItsBackup(t *testing.T) {
 	}
 }
 
-func FuzzParseAt(f *testing.F) {
+func FuzzParsePast(f *testing.F) {
 	for _, text := range []string{"10m ago", "03:00", "yesterday 14:00", "2026-10-20T10:00:00.5Z", "today"} {
 		f.Add(text)
 	}
 	now := time.Date(2026, 10, 25, 12, 0, 0, 0, zone(f, "Europe/Berlin"))
 	f.Fuzz(func(t *testing.T, text string) {
-		if at, err := parseAt(text, now); err == nil && at.Sub(now) > 12*time.Hour {
+		if _, at, err := ParsePast(text, now); err == nil && at.Sub(now) > 12*time.Hour {
 			t.Errorf("%q is %v, which is later than today", text, at)
 		}
 	})
+}
+
+func TestRepeatedTimeCoversBothOccurrences(t *testing.T) {
+	now := time.Date(2026, 10, 25, 9, 0, 0, 0, zone(t, "Europe/Berlin"))
+	for text, want := range map[string]time.Duration{"02:30": 61 * time.Minute, "04:00": time.Minute, "yesterday": 24 * time.Hour} {
+		if first, last, err := ParsePast(text, now); err != nil || last.Sub(first) != want-1 {
+			t.Errorf("%s is from %v to %v (%v), want a length of %v", text, first, last, err, want)
+		}
+	}
 }

@@ -1,0 +1,76 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+
+	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/times"
+	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
+	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
+)
+
+// SyncHistory implements warrenv1connect.HistoryServiceHandler.
+func (h *History) SyncHistory(ctx context.Context, req *warrenv1.SyncHistoryRequest, stream warrenv1connect.HistoryServiceSyncHistoryServerStream) error {
+	return unreadable(h.DB.Send(ctx, req, stream.Send))
+}
+
+// followManagers copies the records of each other manager until ctx ends.
+func (h *History) followManagers(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	following := map[string]context.CancelFunc{} // by address
+	for {
+		s, feed := h.Store.Watch()
+		gone := maps.Clone(following)
+		for m := range s.Members() {
+			addr := m.GetAddr()
+			delete(gone, addr)
+			if following[addr] != nil || addr == "" || m.GetMeta().GetId() == h.Self() {
+				continue
+			}
+			member, cancel := context.WithCancel(ctx)
+			following[addr] = cancel
+			running.Go(func() {
+				defer cancel()
+				for again := true; again; again = times.Wait(member, retryDelay) {
+					_ = h.follow(member, addr) // the manager is down or older, which `manager ls` shows
+				}
+			})
+		}
+		for addr, cancel := range gone {
+			cancel()
+			delete(following, addr)
+		}
+		if !await(ctx, feed.Ready()) || !times.Wait(ctx, entryDelay) {
+			return
+		}
+	}
+}
+
+func (h *History) follow(ctx context.Context, addr string) error {
+	receiver, err := h.DB.NewReceiver()
+	if err != nil {
+		return err
+	}
+	client, closeClient := h.Connect(addr)
+	defer closeClient()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := warrenv1connect.NewHistoryServiceClient(client).SyncHistory(ctx, receiver.Request)
+	if err != nil {
+		return err
+	}
+	for m, failed := range rpc.Messages(stream) {
+		if err = failed; err == nil {
+			err = receiver.Receive(m)
+		}
+		if err != nil {
+			break
+		}
+	}
+	cancel() // the stream does not end by itself
+	return errors.Join(err, stream.Close())
+}
