@@ -89,10 +89,10 @@ func TestCrashLoopIsOneLine(t *testing.T) {
 
 func TestClearChangesOfFiguresAreListed(t *testing.T) {
 	h := newHistory(t, statetest.Replicated("web", 1))
-	for i, wait := range []time.Duration{80, 80, 110, 80, 2048, 2048} {
+	for i, wait := range []int{80, 80, 110, 80, 2048, 2048} {
 		p := figures.Point{figures.WebMinutes: 1}
 		for range 100 {
-			p.Count(wait*time.Millisecond, false)
+			p.Count(time.Duration(wait)*time.Millisecond, false)
 		}
 		age := durationpb.New(time.Duration(10-i) * time.Minute)
 		h.Measured("n1", &warrenv1.MinuteFigures{Age: age, Services: map[string][]byte{"web": p.Encode()}})

@@ -12,8 +12,8 @@ import (
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
 
-// SyncHistory implements warrenv1connect.HistoryServiceHandler.
-func (h *History) SyncHistory(ctx context.Context, req *warrenv1.SyncHistoryRequest, stream warrenv1connect.HistoryServiceSyncHistoryServerStream) error {
+// StreamHistory implements warrenv1connect.HistoryServiceHandler.
+func (h *History) StreamHistory(ctx context.Context, req *warrenv1.StreamHistoryRequest, stream warrenv1connect.HistoryServiceStreamHistoryServerStream) error {
 	return unreadable(h.DB.Send(ctx, req, stream.Send))
 }
 
@@ -59,7 +59,7 @@ func (h *History) follow(ctx context.Context, addr string) error {
 	defer closeClient()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := warrenv1connect.NewHistoryServiceClient(client).SyncHistory(ctx, receiver.Request)
+	stream, err := warrenv1connect.NewHistoryServiceClient(client).StreamHistory(ctx, receiver.Request)
 	if err != nil {
 		return err
 	}

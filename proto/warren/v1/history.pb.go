@@ -837,7 +837,7 @@ func (x *Figure) GetTotal() float64 {
 	return 0
 }
 
-type SyncHistoryRequest struct {
+type StreamHistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The last version that the caller has read completely, by the id of the file.
 	Versions      map[string]uint64 `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
@@ -845,20 +845,20 @@ type SyncHistoryRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *SyncHistoryRequest) Reset() {
-	*x = SyncHistoryRequest{}
+func (x *StreamHistoryRequest) Reset() {
+	*x = StreamHistoryRequest{}
 	mi := &file_warren_v1_history_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *SyncHistoryRequest) String() string {
+func (x *StreamHistoryRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*SyncHistoryRequest) ProtoMessage() {}
+func (*StreamHistoryRequest) ProtoMessage() {}
 
-func (x *SyncHistoryRequest) ProtoReflect() protoreflect.Message {
+func (x *StreamHistoryRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_warren_v1_history_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -870,19 +870,19 @@ func (x *SyncHistoryRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use SyncHistoryRequest.ProtoReflect.Descriptor instead.
-func (*SyncHistoryRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use StreamHistoryRequest.ProtoReflect.Descriptor instead.
+func (*StreamHistoryRequest) Descriptor() ([]byte, []int) {
 	return file_warren_v1_history_proto_rawDescGZIP(), []int{9}
 }
 
-func (x *SyncHistoryRequest) GetVersions() map[string]uint64 {
+func (x *StreamHistoryRequest) GetVersions() map[string]uint64 {
 	if x != nil {
 		return x.Versions
 	}
 	return nil
 }
 
-type SyncHistoryResponse struct {
+type StreamHistoryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The id of the sender's file.
 	File string `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
@@ -896,20 +896,20 @@ type SyncHistoryResponse struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *SyncHistoryResponse) Reset() {
-	*x = SyncHistoryResponse{}
+func (x *StreamHistoryResponse) Reset() {
+	*x = StreamHistoryResponse{}
 	mi := &file_warren_v1_history_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *SyncHistoryResponse) String() string {
+func (x *StreamHistoryResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*SyncHistoryResponse) ProtoMessage() {}
+func (*StreamHistoryResponse) ProtoMessage() {}
 
-func (x *SyncHistoryResponse) ProtoReflect() protoreflect.Message {
+func (x *StreamHistoryResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_warren_v1_history_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -921,40 +921,40 @@ func (x *SyncHistoryResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use SyncHistoryResponse.ProtoReflect.Descriptor instead.
-func (*SyncHistoryResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use StreamHistoryResponse.ProtoReflect.Descriptor instead.
+func (*StreamHistoryResponse) Descriptor() ([]byte, []int) {
 	return file_warren_v1_history_proto_rawDescGZIP(), []int{10}
 }
 
-func (x *SyncHistoryResponse) GetFile() string {
+func (x *StreamHistoryResponse) GetFile() string {
 	if x != nil {
 		return x.File
 	}
 	return ""
 }
 
-func (x *SyncHistoryResponse) GetVersion() uint64 {
+func (x *StreamHistoryResponse) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
 	return 0
 }
 
-func (x *SyncHistoryResponse) GetTable() string {
+func (x *StreamHistoryResponse) GetTable() string {
 	if x != nil {
 		return x.Table
 	}
 	return ""
 }
 
-func (x *SyncHistoryResponse) GetPeriod() int64 {
+func (x *StreamHistoryResponse) GetPeriod() int64 {
 	if x != nil {
 		return x.Period
 	}
 	return 0
 }
 
-func (x *SyncHistoryResponse) GetRecords() []*HistoryRecord {
+func (x *StreamHistoryResponse) GetRecords() []*HistoryRecord {
 	if x != nil {
 		return x.Records
 	}
@@ -1082,13 +1082,13 @@ const file_warren_v1_history_proto_rawDesc = "" +
 	"\x06Figure\x12\x12\n" +
 	"\x04mean\x18\x01 \x01(\x01R\x04mean\x12\x12\n" +
 	"\x04peak\x18\x02 \x01(\x01R\x04peak\x12\x14\n" +
-	"\x05total\x18\x03 \x01(\x01R\x05total\"\xa5\x01\n" +
-	"\x12SyncHistoryRequest\x12R\n" +
-	"\bversions\x18\x01 \x03(\v2+.warren.v1.SyncHistoryRequest.VersionsEntryB\t\xbaH\x06\x9a\x01\x03\x10\xe8\aR\bversions\x1a;\n" +
+	"\x05total\x18\x03 \x01(\x01R\x05total\"\xa9\x01\n" +
+	"\x14StreamHistoryRequest\x12T\n" +
+	"\bversions\x18\x01 \x03(\v2-.warren.v1.StreamHistoryRequest.VersionsEntryB\t\xbaH\x06\x9a\x01\x03\x10\xe8\aR\bversions\x1a;\n" +
 	"\rVersionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xa5\x01\n" +
-	"\x13SyncHistoryResponse\x12\x12\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xa7\x01\n" +
+	"\x15StreamHistoryResponse\x12\x12\n" +
 	"\x04file\x18\x01 \x01(\tR\x04file\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05table\x18\x03 \x01(\tR\x05table\x12\x16\n" +
@@ -1104,14 +1104,14 @@ const file_warren_v1_history_proto_rawDesc = "" +
 	"\x16HISTORY_KIND_CONDITION\x10\x03\x12\x16\n" +
 	"\x12HISTORY_KIND_ALERT\x10\x04\x12\x15\n" +
 	"\x11HISTORY_KIND_CALL\x10\x05\x12\x18\n" +
-	"\x14HISTORY_KIND_FIGURES\x10\x062\xa2\x02\n" +
+	"\x14HISTORY_KIND_FIGURES\x10\x062\xa8\x02\n" +
 	"\x0eHistoryService\x12[\n" +
 	"\vListHistory\x12\x1d.warren.v1.ListHistoryRequest\x1a\x1e.warren.v1.ListHistoryResponse\"\rʥ\x19\x06\n" +
 	"\x04\x01\x02\x03\a\x90\x02\x01\x12X\n" +
 	"\n" +
 	"GetFigures\x12\x1c.warren.v1.GetFiguresRequest\x1a\x1d.warren.v1.GetFiguresResponse\"\rʥ\x19\x06\n" +
-	"\x04\x01\x02\x03\a\x90\x02\x01\x12Y\n" +
-	"\vSyncHistory\x12\x1d.warren.v1.SyncHistoryRequest\x1a\x1e.warren.v1.SyncHistoryResponse\"\tʥ\x19\x05\n" +
+	"\x04\x01\x02\x03\a\x90\x02\x01\x12_\n" +
+	"\rStreamHistory\x12\x1f.warren.v1.StreamHistoryRequest\x1a .warren.v1.StreamHistoryResponse\"\tʥ\x19\x05\n" +
 	"\x01\x05 \x010\x01B3Z1github.com/cuemby/warren/proto/warren/v1;warrenv1b\x06proto3"
 
 var (
@@ -1139,11 +1139,11 @@ var file_warren_v1_history_proto_goTypes = []any{
 	(*FigureSeries)(nil),          // 7: warren.v1.FigureSeries
 	(*FigurePoint)(nil),           // 8: warren.v1.FigurePoint
 	(*Figure)(nil),                // 9: warren.v1.Figure
-	(*SyncHistoryRequest)(nil),    // 10: warren.v1.SyncHistoryRequest
-	(*SyncHistoryResponse)(nil),   // 11: warren.v1.SyncHistoryResponse
+	(*StreamHistoryRequest)(nil),  // 10: warren.v1.StreamHistoryRequest
+	(*StreamHistoryResponse)(nil), // 11: warren.v1.StreamHistoryResponse
 	(*HistoryRecord)(nil),         // 12: warren.v1.HistoryRecord
 	nil,                           // 13: warren.v1.HistoryEntry.CallEntry
-	nil,                           // 14: warren.v1.SyncHistoryRequest.VersionsEntry
+	nil,                           // 14: warren.v1.StreamHistoryRequest.VersionsEntry
 	(EventObject)(0),              // 15: warren.v1.EventObject
 	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
 	(*Event)(nil),                 // 17: warren.v1.Event
@@ -1176,14 +1176,14 @@ var file_warren_v1_history_proto_depIdxs = []int32{
 	9,  // 22: warren.v1.FigurePoint.requests:type_name -> warren.v1.Figure
 	9,  // 23: warren.v1.FigurePoint.errors:type_name -> warren.v1.Figure
 	9,  // 24: warren.v1.FigurePoint.response_seconds:type_name -> warren.v1.Figure
-	14, // 25: warren.v1.SyncHistoryRequest.versions:type_name -> warren.v1.SyncHistoryRequest.VersionsEntry
-	12, // 26: warren.v1.SyncHistoryResponse.records:type_name -> warren.v1.HistoryRecord
+	14, // 25: warren.v1.StreamHistoryRequest.versions:type_name -> warren.v1.StreamHistoryRequest.VersionsEntry
+	12, // 26: warren.v1.StreamHistoryResponse.records:type_name -> warren.v1.HistoryRecord
 	2,  // 27: warren.v1.HistoryService.ListHistory:input_type -> warren.v1.ListHistoryRequest
 	5,  // 28: warren.v1.HistoryService.GetFigures:input_type -> warren.v1.GetFiguresRequest
-	10, // 29: warren.v1.HistoryService.SyncHistory:input_type -> warren.v1.SyncHistoryRequest
+	10, // 29: warren.v1.HistoryService.StreamHistory:input_type -> warren.v1.StreamHistoryRequest
 	3,  // 30: warren.v1.HistoryService.ListHistory:output_type -> warren.v1.ListHistoryResponse
 	6,  // 31: warren.v1.HistoryService.GetFigures:output_type -> warren.v1.GetFiguresResponse
-	11, // 32: warren.v1.HistoryService.SyncHistory:output_type -> warren.v1.SyncHistoryResponse
+	11, // 32: warren.v1.HistoryService.StreamHistory:output_type -> warren.v1.StreamHistoryResponse
 	30, // [30:33] is the sub-list for method output_type
 	27, // [27:30] is the sub-list for method input_type
 	27, // [27:27] is the sub-list for extension type_name

@@ -76,7 +76,7 @@ func pull(t *testing.T, to, from *DB) (records int) {
 	must(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	err = from.Send(ctx, r.Request, func(m *warrenv1.SyncHistoryResponse) error {
+	err = from.Send(ctx, r.Request, func(m *warrenv1.StreamHistoryResponse) error {
 		records += len(m.GetRecords())
 		return r.Receive(m)
 	})

@@ -191,7 +191,7 @@ func (d *DB) Figures(q Query) (*Chart, error) {
 		t := q.table(tx)
 		c.Since = q.Since.Truncate(t.step)
 		span := q.Until.Sub(c.Since) - 1
-		c.Step = t.step * (span/t.step/time.Duration(q.Points) + 1)
+		c.Step = (span / time.Duration(q.Points)).Truncate(t.step) + t.step
 		count := int(span/c.Step) + 1
 		for _, start := range t.periods(tx) {
 			if start.Add(t.period).Before(c.Since) || start.After(q.Until) {

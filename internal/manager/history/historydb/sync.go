@@ -32,8 +32,8 @@ func checkFile(tx *bbolt.Tx, id *string) error {
 	return nil
 }
 
-// Send answers a call of SyncHistory until ctx ends.
-func (d *DB) Send(ctx context.Context, req *warrenv1.SyncHistoryRequest, send func(*warrenv1.SyncHistoryResponse) error) error {
+// Send answers a call of StreamHistory until ctx ends.
+func (d *DB) Send(ctx context.Context, req *warrenv1.StreamHistoryRequest, send func(*warrenv1.StreamHistoryResponse) error) error {
 	var file string
 	var sent uint64
 	for {
@@ -61,7 +61,7 @@ func (d *DB) Send(ctx context.Context, req *warrenv1.SyncHistoryRequest, send fu
 			}
 		}
 		if err == nil {
-			err = send(&warrenv1.SyncHistoryResponse{File: file, Version: version})
+			err = send(&warrenv1.StreamHistoryResponse{File: file, Version: version})
 		}
 		if err != nil {
 			return err
@@ -77,11 +77,11 @@ func (d *DB) Send(ctx context.Context, req *warrenv1.SyncHistoryRequest, send fu
 
 // sendPeriod sends the records of a period that are newer than a version. It holds no transaction while it
 // sends, because bbolt cannot enlarge the file until all readers have ended.
-func (d *DB) sendPeriod(t *Table, start time.Time, after uint64, send func(*warrenv1.SyncHistoryResponse) error) error {
+func (d *DB) sendPeriod(t *Table, start time.Time, after uint64, send func(*warrenv1.StreamHistoryResponse) error) error {
 	for next := []byte{}; next != nil; {
 		from, size := next, 0
 		next = nil
-		part := &warrenv1.SyncHistoryResponse{Table: t.name, Period: start.Unix()}
+		part := &warrenv1.StreamHistoryResponse{Table: t.name, Period: start.Unix()}
 		err := d.view(func(tx *bbolt.Tx) error {
 			for key, value := range records(t.bucket(tx, start), from) {
 				if size > maxPartBytes {
@@ -105,19 +105,19 @@ func (d *DB) sendPeriod(t *Table, start time.Time, after uint64, send func(*warr
 	return nil
 }
 
-// Receiver stores the answers of one call of SyncHistory.
+// Receiver stores the answers of one call of StreamHistory.
 type Receiver struct {
-	Request *warrenv1.SyncHistoryRequest
+	Request *warrenv1.StreamHistoryRequest
 
 	db      *DB
 	file    string
-	waiting []*warrenv1.SyncHistoryResponse
+	waiting []*warrenv1.StreamHistoryResponse
 	size    int
 }
 
 // NewReceiver returns a receiver whose request asks for all records that the file may lack.
 func (d *DB) NewReceiver() (*Receiver, error) {
-	r := &Receiver{db: d, Request: &warrenv1.SyncHistoryRequest{Versions: map[string]uint64{}}}
+	r := &Receiver{db: d, Request: &warrenv1.StreamHistoryRequest{Versions: map[string]uint64{}}}
 	return r, d.view(func(tx *bbolt.Tx) error {
 		for file, version := range records(tx.Bucket(peersBucket), nil) {
 			r.Request.Versions[string(file)] = binary.BigEndian.Uint64(version)
@@ -127,7 +127,7 @@ func (d *DB) NewReceiver() (*Receiver, error) {
 }
 
 // Receive stores a message, possibly together with the next ones. After an error, begin a new call.
-func (r *Receiver) Receive(m *warrenv1.SyncHistoryResponse) error {
+func (r *Receiver) Receive(m *warrenv1.StreamHistoryResponse) error {
 	r.waiting, r.size = append(r.waiting, m), r.size+proto.Size(m)
 	if m.GetVersion() == 0 && r.size < maxPartBytes {
 		return nil
@@ -146,7 +146,7 @@ func (r *Receiver) Receive(m *warrenv1.SyncHistoryResponse) error {
 	})
 }
 
-func (w *writer) merge(part *warrenv1.SyncHistoryResponse) error {
+func (w *writer) merge(part *warrenv1.StreamHistoryResponse) error {
 	i := slices.IndexFunc(tables, func(t *Table) bool { return t.name == part.GetTable() })
 	if i < 0 {
 		return nil // a table of a later version

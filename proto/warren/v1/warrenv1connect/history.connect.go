@@ -28,8 +28,9 @@ const (
 	HistoryServiceListHistoryProcedure = "/warren.v1.HistoryService/ListHistory"
 	// HistoryServiceGetFiguresProcedure is the procedure name of the HistoryService's GetFigures RPC.
 	HistoryServiceGetFiguresProcedure = "/warren.v1.HistoryService/GetFigures"
-	// HistoryServiceSyncHistoryProcedure is the procedure name of the HistoryService's SyncHistory RPC.
-	HistoryServiceSyncHistoryProcedure = "/warren.v1.HistoryService/SyncHistory"
+	// HistoryServiceStreamHistoryProcedure is the procedure name of the HistoryService's StreamHistory
+	// RPC.
+	HistoryServiceStreamHistoryProcedure = "/warren.v1.HistoryService/StreamHistory"
 )
 
 var (
@@ -49,11 +50,11 @@ var (
 			IdempotencyLevel: connect.IdempotencyNoSideEffects,
 		}
 	})
-	historyServiceSyncHistorySpec = sync.OnceValue(func() connect.Spec {
+	historyServiceStreamHistorySpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeServer,
-			Schema:     v1.File_warren_v1_history_proto.Services().ByName("HistoryService").Methods().ByName("SyncHistory"),
-			Procedure:  HistoryServiceSyncHistoryProcedure,
+			Schema:     v1.File_warren_v1_history_proto.Services().ByName("HistoryService").Methods().ByName("StreamHistory"),
+			Procedure:  HistoryServiceStreamHistoryProcedure,
 		}
 	})
 )
@@ -65,7 +66,7 @@ type HistoryServiceClient interface {
 	// Returns the past usage and web requests of services or nodes.
 	GetFigures(context.Context, *v1.GetFiguresRequest) (*v1.GetFiguresResponse, error)
 	// Sends the records that another manager has not read yet, and then each new record.
-	SyncHistory(context.Context, *v1.SyncHistoryRequest) (HistoryServiceSyncHistoryClientStream, error)
+	StreamHistory(context.Context, *v1.StreamHistoryRequest) (HistoryServiceStreamHistoryClientStream, error)
 }
 
 // NewHistoryServiceClient constructs a client for the warren.v1.HistoryService service. Multiple
@@ -74,15 +75,15 @@ func NewHistoryServiceClient(client *connect.Client) HistoryServiceClient {
 	return &historyServiceClient{client: client}
 }
 
-// HistoryServiceSyncHistoryClientStream is the client stream for the HistoryService's SyncHistory
-// RPC.
-type HistoryServiceSyncHistoryClientStream struct {
+// HistoryServiceStreamHistoryClientStream is the client stream for the HistoryService's
+// StreamHistory RPC.
+type HistoryServiceStreamHistoryClientStream struct {
 	stream connect.ClientStream
 }
 
 // Receive returns the next response message from the server.
-func (s HistoryServiceSyncHistoryClientStream) Receive() (*v1.SyncHistoryResponse, error) {
-	var res v1.SyncHistoryResponse
+func (s HistoryServiceStreamHistoryClientStream) Receive() (*v1.StreamHistoryResponse, error) {
+	var res v1.StreamHistoryResponse
 	if err := s.stream.Receive(&res); err != nil {
 		return nil, err
 	}
@@ -91,7 +92,7 @@ func (s HistoryServiceSyncHistoryClientStream) Receive() (*v1.SyncHistoryRespons
 
 // Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
 // stream abandoned before io.EOF.
-func (s HistoryServiceSyncHistoryClientStream) Close() error {
+func (s HistoryServiceStreamHistoryClientStream) Close() error {
 	return s.stream.Close()
 }
 
@@ -102,7 +103,7 @@ type HistoryServiceHandler interface {
 	// Returns the past usage and web requests of services or nodes.
 	GetFigures(context.Context, *v1.GetFiguresRequest) (*v1.GetFiguresResponse, error)
 	// Sends the records that another manager has not read yet, and then each new record.
-	SyncHistory(context.Context, *v1.SyncHistoryRequest, HistoryServiceSyncHistoryServerStream) error
+	StreamHistory(context.Context, *v1.StreamHistoryRequest, HistoryServiceStreamHistoryServerStream) error
 }
 
 // RegisterHistoryServiceHandler registers svc as the warren.v1.HistoryService implementation on
@@ -112,23 +113,23 @@ func RegisterHistoryServiceHandler(server *connect.Server, svc HistoryServiceHan
 	server.Register(
 		connect.Method{Spec: historyServiceListHistorySpec(), Handler: adapter.listHistory},
 		connect.Method{Spec: historyServiceGetFiguresSpec(), Handler: adapter.getFigures},
-		connect.Method{Spec: historyServiceSyncHistorySpec(), Handler: adapter.syncHistory},
+		connect.Method{Spec: historyServiceStreamHistorySpec(), Handler: adapter.streamHistory},
 	)
 }
 
-// HistoryServiceSyncHistoryServerStream is the server stream for the HistoryService's SyncHistory
-// RPC.
-type HistoryServiceSyncHistoryServerStream struct {
+// HistoryServiceStreamHistoryServerStream is the server stream for the HistoryService's
+// StreamHistory RPC.
+type HistoryServiceStreamHistoryServerStream struct {
 	stream connect.ServerStream
 }
 
 // SendHeaders flushes the response headers without a message. The first Send does this implicitly.
-func (s HistoryServiceSyncHistoryServerStream) SendHeaders() error {
+func (s HistoryServiceStreamHistoryServerStream) SendHeaders() error {
 	return s.stream.SendHeaders()
 }
 
 // Send sends a response message to the client.
-func (s HistoryServiceSyncHistoryServerStream) Send(res *v1.SyncHistoryResponse) error {
+func (s HistoryServiceStreamHistoryServerStream) Send(res *v1.StreamHistoryResponse) error {
 	return s.stream.Send(res)
 }
 
@@ -143,8 +144,8 @@ func (UnimplementedHistoryServiceHandler) GetFigures(context.Context, *v1.GetFig
 	return nil, connect.NewError(connect.CodeUnimplemented, "warren.v1.HistoryService.GetFigures is not implemented")
 }
 
-func (UnimplementedHistoryServiceHandler) SyncHistory(context.Context, *v1.SyncHistoryRequest, HistoryServiceSyncHistoryServerStream) error {
-	return connect.NewError(connect.CodeUnimplemented, "warren.v1.HistoryService.SyncHistory is not implemented")
+func (UnimplementedHistoryServiceHandler) StreamHistory(context.Context, *v1.StreamHistoryRequest, HistoryServiceStreamHistoryServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "warren.v1.HistoryService.StreamHistory is not implemented")
 }
 
 type historyServiceClient struct {
@@ -167,12 +168,12 @@ func (c *historyServiceClient) GetFigures(ctx context.Context, req *v1.GetFigure
 	return &res, nil
 }
 
-func (c *historyServiceClient) SyncHistory(ctx context.Context, req *v1.SyncHistoryRequest) (HistoryServiceSyncHistoryClientStream, error) {
-	stream, err := c.client.CallServerStream(ctx, historyServiceSyncHistorySpec(), req)
+func (c *historyServiceClient) StreamHistory(ctx context.Context, req *v1.StreamHistoryRequest) (HistoryServiceStreamHistoryClientStream, error) {
+	stream, err := c.client.CallServerStream(ctx, historyServiceStreamHistorySpec(), req)
 	if err != nil {
-		return HistoryServiceSyncHistoryClientStream{}, err
+		return HistoryServiceStreamHistoryClientStream{}, err
 	}
-	return HistoryServiceSyncHistoryClientStream{stream: stream}, nil
+	return HistoryServiceStreamHistoryClientStream{stream: stream}, nil
 }
 
 type historyServiceHandler struct{ svc HistoryServiceHandler }
@@ -201,10 +202,10 @@ func (h historyServiceHandler) getFigures(ctx context.Context, _ connect.Spec, s
 	return stream.Send(res)
 }
 
-func (h historyServiceHandler) syncHistory(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
-	var req v1.SyncHistoryRequest
+func (h historyServiceHandler) streamHistory(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.StreamHistoryRequest
 	if err := stream.Receive(&req); err != nil {
 		return err
 	}
-	return h.svc.SyncHistory(ctx, &req, HistoryServiceSyncHistoryServerStream{stream: stream})
+	return h.svc.StreamHistory(ctx, &req, HistoryServiceStreamHistoryServerStream{stream: stream})
 }
