@@ -50,6 +50,9 @@ func (p *part) find(ctx context.Context) (err error) {
 	if err := p.AwaitLostUsers(ctx, id); err != nil {
 		return err
 	}
+	if _, err := os.Lstat(dir); errors.Is(err, os.ErrNotExist) && p.purpose.GetBeforeRestore() && p.Volumes.NodePath(id) != "" {
+		return p.findNodePath(dir) // records it as absent
+	}
 	if p.unchanged, err = p.Volumes.WatchNamed(id); err != nil {
 		return err
 	}
