@@ -20,6 +20,8 @@ type flags struct {
 
 	ResyncRate int `default:"100" placeholder:"MIB" help:"Speed at which an outdated copy catches up, in MiB per second. Use the same value on all nodes, because copies exchange it when they connect. Copies that are already active keep the old value."`
 
+	AllowUntestedDRBD bool `help:"Run existing copies on DRBD 9, with which Warren is untested. The node gets no new copies."`
+
 	daemonflags.Logging
 	Version bool `env:"-" help:"Print the version."`
 }

@@ -1,6 +1,7 @@
 package mirrordaemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +32,9 @@ type Config struct {
 	VolumeGroup string
 	// ResyncRate limits a resync, in MiB a second. Copies exchange their limits when they connect.
 	ResyncRate int
-	Logger     *slog.Logger
+	// AllowUntested is the same as in drbd.Module.
+	AllowUntested bool
+	Logger        *slog.Logger
 
 	// Tests replace these.
 	host      host.Host
@@ -145,7 +148,7 @@ func start(ctx context.Context, config Config, uninstall bool) (*daemon, error) 
 	}
 	d := &daemon{Config: config, uninstall: uninstall, changed: newSignal(), volumes: map[string]*volume{}}
 	d.pool = storage.Pool{Host: d.host, Dir: d.DataDir, Group: d.VolumeGroup}
-	d.module = &drbd.Module{Host: d.host, RunDir: d.host.Path(runDir), Subscribe: d.subscribe, Changed: d.wakeAll}
+	d.module = &drbd.Module{Host: d.host, RunDir: d.host.Path(runDir), Subscribe: d.subscribe, Changed: d.wakeAll, AllowUntested: d.AllowUntested}
 	if err := os.MkdirAll(d.host.Path(runDir), 0o700); err != nil {
 		return nil, err
 	}
@@ -265,5 +268,5 @@ func (d *daemon) support(ctx context.Context) link.Support {
 	if err != nil {
 		return link.Support{Missing: err.Error()}
 	}
-	return link.Support{FreeBytes: uint64(free)}
+	return link.Support{FreeBytes: uint64(free), Untested: d.module.Untested(), Warning: cmp.Or(d.module.KernelWarning(), d.pool.Warning())}
 }

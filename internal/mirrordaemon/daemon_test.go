@@ -338,10 +338,11 @@ func TestDaemonEndsWhenLastCopyIsDeleted(t *testing.T) {
 
 func TestSupportNamesWhatIsMissing(t *testing.T) {
 	for want, change := range map[string]func(*machine){
-		"":                func(*machine) {},
-		"drbd-utils":      func(m *machine) { os.Remove(m.host.Path("/sbin/drbdmeta")) },
-		"e2fsprogs":       func(m *machine) { os.Remove(m.host.Path("/sbin/resize2fs")) },
-		"not version 8.4": func(m *machine) { m.write("/proc/drbd", "version: 9.2.4 (api:2/proto:86-122)\n") },
+		"":                    func(*machine) {},
+		"drbd-utils":          func(m *machine) { os.Remove(m.host.Path("/sbin/drbdmeta")) },
+		"e2fsprogs":           func(m *machine) { os.Remove(m.host.Path("/sbin/resize2fs")) },
+		"not version 8.4":     func(m *machine) { m.write("/proc/drbd", "version: 9.2.4 (api:2/proto:86-122)\n") },
+		"allow-untested-drbd": func(m *machine) { m.write("/proc/drbd", "version: 8.4.11 (api:1/proto:86-101)\ncore: 9.3.0\n") },
 		"linux-modules-extra": func(m *machine) {
 			os.Remove(m.host.Path("/proc/drbd"))
 			m.intercept(func(string) error { return errors.New("not found") })

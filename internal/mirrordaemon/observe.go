@@ -51,6 +51,7 @@ func (v *volume) observe(leaving bool) (observation, error) {
 	if err := errors.Join(v.observeDRBD(&o), v.observeUsers(&o)); err != nil {
 		return o, err
 	}
+	v.observeDamage(&o)
 	_, err := os.Stat(v.runPath(permitFile))
 	o.Permit = !errors.Is(err, fs.ErrNotExist)
 	v.noteChanges(&o)
@@ -73,6 +74,10 @@ func (v *volume) observeDRBD(o *observation) error {
 		return nil
 	}
 	o.Disk, o.PeerDisk, o.Link, o.Primary, o.Frozen = s.Disk, s.PeerDisk, s.Link, s.Primary, s.Frozen
+	if s.NoFlushes && o.state.Damaged != o.Copy {
+		o.state.Damaged = o.Copy
+		v.note(func(s *runState) { s.Damaged = o.Copy })
+	}
 	o.resyncBytes = v.throttleProgress(s.ResyncBytes)
 	if o.DeviceSize, err = o.resource.Size(); err != nil || !o.Primary {
 		return err
@@ -85,9 +90,26 @@ func (v *volume) observeDRBD(o *observation) error {
 	return err
 }
 
+var errFlushFailed = errors.New("a flush of its disk has failed, so the copy may lack writes: see `dmesg`")
+
+// observeDamage makes a damaged peer faulty, so that it cannot take over. The fault ends when the managers
+// replace or delete the copy, because a faulty node would not act on their record.
+func (v *volume) observeDamage(o *observation) {
+	record := o.Stored
+	if w := v.wanted.Record; w.Recovery == "" && w.Version > record.Version {
+		record = w
+	}
+	o.Damaged = o.Copy != 0 && o.state.Damaged == o.Copy
+	if o.Damaged && record.Peer == (mirror.Copy{Node: o.Saved.Self, ID: o.Copy}) && !record.Deleted {
+		o.Faulty, o.fault = true, errFlushFailed
+	}
+}
+
 // forgetResource notes that the resource is down.
 func (v *volume) forgetResource(minor int) {
-	v.note(func(s *runState) { *s = runState{Saved: s.Saved, Dialed: s.Dialed, NoRoom: s.NoRoom, Leases: s.Leases} })
+	v.note(func(s *runState) {
+		*s = runState{Saved: s.Saved, Dialed: s.Dialed, NoRoom: s.NoRoom, Damaged: s.Damaged, Leases: s.Leases}
+	})
 	v.daemon.module.Forget(minor)
 	v.killed, v.dialing, v.unreadable = false, false, nil
 }

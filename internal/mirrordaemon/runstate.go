@@ -50,6 +50,8 @@ type runState struct {
 	Offered, NoRoom bool
 	FileSystemSize  int64
 
+	// Damaged is the ID of a copy whose flush has failed, or 0.
+	Damaged uint64
 	// Leases contains the leases by their users.
 	Leases map[string]lease
 }

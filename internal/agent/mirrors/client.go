@@ -266,11 +266,12 @@ func (c *Client) updateReports() {
 // hundredth, because each report of facts is a write to the cluster's state. The caller holds the
 // mutex.
 func (c *Client) setSupport(s link.Support) {
-	missing, before := texts.Head(s.Missing, maxText), c.support.GetFreeBytes()
-	if c.support != nil && c.support.GetMissing() == missing && max(before, s.FreeBytes)-min(before, s.FreeBytes) <= before/100 {
+	before := c.support.GetFreeBytes()
+	next := &warrenv1.MirrorSupport{Missing: texts.Head(s.Missing, maxText), Warning: texts.Head(s.Warning, maxText), Untested: s.Untested, FreeBytes: before}
+	if proto.Equal(c.support, next) && max(before, s.FreeBytes)-min(before, s.FreeBytes) <= before/100 {
 		return
 	}
-	c.support = &warrenv1.MirrorSupport{Missing: missing, FreeBytes: s.FreeBytes}
+	c.support, next.FreeBytes = next, s.FreeBytes
 	c.SupportChanged()
 }
 

@@ -31,6 +31,8 @@ type Module struct {
 	Subscribe func(changed func()) (io.Closer, error)
 	// Changed is called when the state of a resource may have changed.
 	Changed func()
+	// AllowUntested lets existing copies run on a DRBD 9 that emulates the interface of version 8.4.
+	AllowUntested bool
 
 	mu           sync.Mutex // held during netlink requests, which can wait for a disk
 	subscription io.Closer
@@ -46,6 +48,9 @@ func (m *Module) Missing(ctx context.Context) string {
 	switch {
 	case err == nil && !strings.HasPrefix(string(text), "version: 8.4."):
 		return "the loaded module drbd is not version 8.4: use a node with the kernel's own module"
+	case m.Untested() && !m.AllowUntested:
+		return "the kernel has DRBD 9, with which Warren is untested: boot an earlier kernel, " +
+			"or set `allow-untested-drbd: true` in /etc/warren/mirror.yaml to run the existing copies"
 	case err != nil && m.Host.Run(ctx, "modprobe", "--dry-run", "drbd") != nil:
 		return link.NoModule
 	case m.Host.Find(setup) == "" || m.Host.Find("drbdmeta") == "":

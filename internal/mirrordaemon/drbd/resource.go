@@ -113,7 +113,9 @@ func (r Resource) Connect(ctx context.Context, e Endpoints, token string, discar
 	args = append(args, "--protocol=C", "--cram-hmac-alg=sha256", "--shared-secret="+token, "--verify-alg=crc32c",
 		// A dead peer is noticed after two seconds. The timeouts are in tenths of a second.
 		"--ping-int=1", "--ping-timeout=10", "--connect-int=2",
-		// A peer whose disk hangs is noticed after six seconds.
+		// A peer whose disk hangs is noticed after six seconds. drbd.conf(5) wants `timeout` below
+		// ping-int and connect-int, but the kernel never compares them: it uses `timeout` only for sends and
+		// for ko-count (conn_connect, request_timer_fn). A shorter one would drop a peer that is only busy.
 		"--timeout=20", "--ko-count=3",
 		// Otherwise each attempt to connect sleeps for ping-timeout.
 		"--socket-check-timeout=1")

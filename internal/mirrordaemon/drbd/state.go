@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -19,6 +20,9 @@ type State struct {
 	Primary, Frozen bool
 	// ResyncBytes is how much a running resync must still copy.
 	ResyncBytes int64
+	// NoFlushes means that a flush has failed. DRBD then stops flushing, but keeps the disk UpToDate
+	// (drbd_flush in drbd_receiver.c).
+	NoFlushes bool
 }
 
 // States returns the states of all devices of the machine, by their minor numbers.
@@ -39,7 +43,7 @@ func States(h host.Host) (map[int]State, error) {
 //	   ns:0 nr:0 dw:0 dr:0 al:0 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:1024
 func parseStates(text string) (map[int]State, error) {
 	states := map[int]State{}
-	resyncing := -1
+	last, resyncing := -1, false
 	for line := range strings.Lines(text) {
 		fields := strings.Fields(line)
 		switch {
@@ -50,15 +54,16 @@ func parseStates(text string) (map[int]State, error) {
 			if err != nil || !ok {
 				return nil, fmt.Errorf("read /proc/drbd: unknown format of the line %q", line)
 			}
-			states[minor], resyncing = state, -1
-			if state.Link == mirror.Connected && fields[1] != "cs:Connected" {
-				resyncing = minor
+			states[minor], last = state, minor
+			resyncing = state.Link == mirror.Connected && fields[1] != "cs:Connected"
+		case last >= 0 && strings.HasPrefix(fields[0], "ns:"):
+			state := states[last]
+			if resyncing {
+				kib, _ := strconv.ParseUint(strings.TrimPrefix(fields[len(fields)-1], "oos:"), 10, 50) // only for display
+				state.ResyncBytes = int64(kib << 10)
 			}
-		case resyncing >= 0 && strings.HasPrefix(fields[0], "ns:"):
-			kib, _ := strconv.ParseUint(strings.TrimPrefix(fields[len(fields)-1], "oos:"), 10, 50) // only for display
-			state := states[resyncing]
-			state.ResyncBytes = int64(kib << 10)
-			states[resyncing] = state
+			state.NoFlushes = slices.Contains(fields, "wo:d")
+			states[last] = state
 		}
 	}
 	return states, nil

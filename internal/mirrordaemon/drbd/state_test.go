@@ -11,7 +11,7 @@ const procDRBD = `version: 8.4.11 (api:1/proto:86-101)
 srcversion: B536C32A3EADA868561EFD9 
  0: cs:Unconfigured
  1: cs:StandAlone ro:Secondary/Unknown ds:Consistent/DUnknown   r-----
-    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:4096
+    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:d oos:4096
 
 147000: cs:SyncSource ro:Primary/Secondary ds:UpToDate/Inconsistent C r-----
     ns:8 nr:0 dw:4 dr:8 al:1 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:2048
@@ -24,7 +24,7 @@ srcversion: B536C32A3EADA868561EFD9
 func TestParseStates(t *testing.T) {
 	want := map[int]State{
 		0:      {Disk: mirror.Diskless},
-		1:      {Disk: mirror.Consistent},
+		1:      {Disk: mirror.Consistent, NoFlushes: true},
 		147000: {Disk: mirror.UpToDate, PeerDisk: mirror.Inconsistent, Link: mirror.Connected, Primary: true, ResyncBytes: 2 << 20},
 		147001: {Disk: mirror.Diskless, Link: mirror.Connecting, Primary: true, Frozen: true},
 	}

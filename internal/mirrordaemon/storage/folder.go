@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"sync"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/cuemby/warren/internal/mirrordaemon/host"
 )
 
@@ -45,6 +47,17 @@ func (p Pool) Free(ctx context.Context) (int64, error) {
 		return max(0, free-metadataSize), err
 	}
 	return max(0, free-metadataUsed(free)), err
+}
+
+// Warning returns why the pool cannot guarantee the space of its copies, or "". A copy-on-write file system
+// needs new blocks to overwrite those that fallocate has reserved.
+func (p Pool) Warning() string {
+	const zfsMagic = 0x2fc12fc1
+	var fs unix.Statfs_t
+	if p.Group != "" || unix.Statfs(p.Dir, &fs) != nil || fs.Type != unix.BTRFS_SUPER_MAGIC && fs.Type != zfsMagic {
+		return ""
+	}
+	return p.Dir + " is on btrfs or ZFS, which reserve no space, so copies fail if the disk fills up: use ext4, XFS or LVM"
 }
 
 // Volumes returns the ids of the volumes of which the node may have a copy.

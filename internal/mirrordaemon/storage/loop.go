@@ -31,8 +31,8 @@ func attachLoop(ctx context.Context, h host.Host, path string) (*os.File, error)
 		return nil, err
 	}
 	defer control.Close()
-	// The kernel falls back to buffered I/O if the disk's blocks are larger than 512 bytes. That is
-	// safe, because flushes also work without direct I/O.
+	// The kernel falls back to buffered I/O if the disk's blocks are larger than 512 bytes. Flushes
+	// still work, but write errors then appear only as failed flushes: see drbd.State.NoFlushes.
 	config := unix.LoopConfig{Fd: uint32(file.Fd()), Size: 512}
 	config.Info.Flags = unix.LO_FLAGS_AUTOCLEAR | unix.LO_FLAGS_DIRECT_IO
 	copy(config.Info.File_name[:unix.LO_NAME_SIZE-1], path)

@@ -90,6 +90,9 @@ type Report struct {
 	Killed bool
 	// Faulty means that the record cannot be read or written, or that the node's disk hangs.
 	Faulty bool
+	// Damaged means that a flush of this copy has failed. The disk may have lost writes that DRBD counts as
+	// stored, so no resync would repair them.
+	Damaged bool
 	// NoRoom means that the disk has too little free space to extend the copy to the stored size.
 	NoRoom bool
 	// Leaving means that the machine shuts down.

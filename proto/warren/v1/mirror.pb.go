@@ -493,6 +493,7 @@ type MirrorReport struct {
 	NoRoom        bool                   `protobuf:"varint,18,opt,name=no_room,json=noRoom,proto3" json:"no_room,omitempty"`
 	Leaving       bool                   `protobuf:"varint,19,opt,name=leaving,proto3" json:"leaving,omitempty"`
 	Refusals      uint32                 `protobuf:"varint,20,opt,name=refusals,proto3" json:"refusals,omitempty"`
+	Damaged       bool                   `protobuf:"varint,28,opt,name=damaged,proto3" json:"damaged,omitempty"`
 	// The remaining fields do not affect which copy is written.
 	VolumeName string `protobuf:"bytes,21,opt,name=volume_name,json=volumeName,proto3" json:"volume_name,omitempty"`
 	// Why the last action has failed. The managers keep only the start of a long text.
@@ -677,6 +678,13 @@ func (x *MirrorReport) GetRefusals() uint32 {
 		return x.Refusals
 	}
 	return 0
+}
+
+func (x *MirrorReport) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
 }
 
 func (x *MirrorReport) GetVolumeName() string {
@@ -1099,7 +1107,11 @@ type MirrorSupport struct {
 	// Why it cannot, with the package to install. Empty if it can.
 	Missing string `protobuf:"bytes,1,opt,name=missing,proto3" json:"missing,omitempty"`
 	// The room for new copies, in the file system or the volume group.
-	FreeBytes     uint64 `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	FreeBytes uint64 `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	// What endangers the copies on the node, as text.
+	Warning string `protobuf:"bytes,3,opt,name=warning,proto3" json:"warning,omitempty"`
+	// Existing copies run on an untested version of DRBD, so the node gets no new ones.
+	Untested      bool `protobuf:"varint,4,opt,name=untested,proto3" json:"untested,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1148,6 +1160,20 @@ func (x *MirrorSupport) GetFreeBytes() uint64 {
 	return 0
 }
 
+func (x *MirrorSupport) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
+func (x *MirrorSupport) GetUntested() bool {
+	if x != nil {
+		return x.Untested
+	}
+	return false
+}
+
 var File_warren_v1_mirror_proto protoreflect.FileDescriptor
 
 const file_warren_v1_mirror_proto_rawDesc = "" +
@@ -1175,7 +1201,7 @@ const file_warren_v1_mirror_proto_rawDesc = "" +
 	"\n" +
 	"MirrorCopy\x12&\n" +
 	"\anode_id\x18\x01 \x01(\tB\r\xbaH\x04r\x02\x18@ҥ\x19\x02\b\x04R\x06nodeId\x12\x16\n" +
-	"\x02id\x18\x02 \x01(\x04B\x06ҥ\x19\x02\b\x04R\x02id\"\x91\a\n" +
+	"\x02id\x18\x02 \x01(\x04B\x06ҥ\x19\x02\b\x04R\x02id\"\xab\a\n" +
 	"\fMirrorReport\x12$\n" +
 	"\tvolume_id\x18\x01 \x01(\tB\a\xbaH\x04r\x02\x18@R\bvolumeId\x12#\n" +
 	"\brecovery\x18\x02 \x01(\tB\a\xbaH\x04r\x02\x18@R\brecovery\x12/\n" +
@@ -1198,7 +1224,8 @@ const file_warren_v1_mirror_proto_rawDesc = "" +
 	"\x06faulty\x18\x11 \x01(\bR\x06faulty\x12\x17\n" +
 	"\ano_room\x18\x12 \x01(\bR\x06noRoom\x12\x18\n" +
 	"\aleaving\x18\x13 \x01(\bR\aleaving\x12\x1a\n" +
-	"\brefusals\x18\x14 \x01(\rR\brefusals\x12)\n" +
+	"\brefusals\x18\x14 \x01(\rR\brefusals\x12\x18\n" +
+	"\adamaged\x18\x1c \x01(\bR\adamaged\x12)\n" +
 	"\vvolume_name\x18\x15 \x01(\tB\b\xbaH\x05r\x03\x18\xff\x01R\n" +
 	"volumeName\x12\x14\n" +
 	"\x05error\x18\x16 \x01(\tR\x05error\x12!\n" +
@@ -1244,11 +1271,13 @@ const file_warren_v1_mirror_proto_rawDesc = "" +
 	"\n" +
 	"used_bytes\x18\a \x01(\x03H\x00R\tusedBytes\x88\x01\x01\x12\x18\n" +
 	"\aretired\x18\b \x01(\bR\aretiredB\r\n" +
-	"\v_used_bytes\"`\n" +
+	"\v_used_bytes\"\xaa\x01\n" +
 	"\rMirrorSupport\x12(\n" +
 	"\amissing\x18\x01 \x01(\tB\x0e\xbaH\x05r\x03\x18\x80\bҥ\x19\x02\b\x04R\amissing\x12%\n" +
 	"\n" +
-	"free_bytes\x18\x02 \x01(\x04B\x06ҥ\x19\x02\b\x04R\tfreeBytes*\x98\x01\n" +
+	"free_bytes\x18\x02 \x01(\x04B\x06ҥ\x19\x02\b\x04R\tfreeBytes\x12\"\n" +
+	"\awarning\x18\x03 \x01(\tB\bҥ\x19\x04\b\x05\x10\x03R\awarning\x12$\n" +
+	"\buntested\x18\x04 \x01(\bB\bҥ\x19\x04\b\x05\x10\x03R\buntested*\x98\x01\n" +
 	"\vMirrorStage\x12$\n" +
 	"\x18MIRROR_STAGE_UNSPECIFIED\x10\x00\x1a\x06ڥ\x19\x02\b\x04\x12\x1e\n" +
 	"\x12MIRROR_STAGE_ALONE\x10\x01\x1a\x06ڥ\x19\x02\b\x04\x12 \n" +

@@ -272,7 +272,7 @@ func AcceptedLoss(res *warrenv1.AcceptVolumeCopyResponse, node string, now time.
 	switch {
 	case res.GetCurrent():
 		text = fmt.Sprintf("The copy on %s was current when the volume was last used. It lacks confirmed writes only if "+
-			"its disk had failed just before.", node)
+			"its disk had failed just before, or if both machines lost power at once.", node)
 	case res.GetLostSince() != nil:
 		text = fmt.Sprintf("The copy on %s is old. All writes since %s are lost.", node, when(res.GetLostSince(), now))
 	default:

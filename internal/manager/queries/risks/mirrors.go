@@ -95,6 +95,11 @@ func (c *check) mirrorNotices() (notices []string) {
 			continue
 		}
 		all = append(all, name)
+		for _, warning := range mirroring.NodeWarnings(c.Snapshot, m) {
+			if !slices.Contains(notices, warning) {
+				notices = append(notices, warning)
+			}
+		}
 		if m.GetStatus().GetState() == warrenv1.MirrorState_MIRROR_STATE_WAITING {
 			waiting = append(waiting, name)
 		}

@@ -44,6 +44,9 @@ func Fits(s state.Snapshot, n *warrenv1.Node, size int64) error {
 
 // unfit returns why a node cannot get a new copy of this size now, or "". n may be nil.
 func unfit(s state.Snapshot, n *warrenv1.Node, size int64) string {
+	if n.GetFacts().GetMirrors().GetUntested() {
+		return "its kernel has DRBD 9, with which Warren is untested"
+	}
 	switch {
 	case n.GetStatus().GetState() != warrenv1.NodeState_NODE_STATE_READY:
 		return "it is not ready"

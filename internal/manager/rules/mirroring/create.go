@@ -153,6 +153,16 @@ func Warnings(s state.Snapshot, m *warrenv1.Mirror) (warnings []string) {
 			"without a majority, the loss of either copy freezes all writes; three managers, or two and a witness, survive the loss of a machine",
 			texts.Plural(max(1, managerCount(s)), "manager")))
 	}
+	return append(warnings, NodeWarnings(s, m)...)
+}
+
+// NodeWarnings returns what endangers the copies on the two nodes of a volume.
+func NodeWarnings(s state.Snapshot, m *warrenv1.Mirror) (warnings []string) {
+	for _, node := range []string{writerOf(m), peerOf(m)} {
+		if text := s.Node(node).GetFacts().GetMirrors().GetWarning(); text != "" {
+			warnings = append(warnings, "mirrored volumes on node "+hostname(s, node)+" are at risk: "+texts.FirstLine(text))
+		}
+	}
 	return warnings
 }
 

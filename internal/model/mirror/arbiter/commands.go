@@ -50,7 +50,7 @@ type Loss uint8
 
 const (
 	// LossUnlikely means that the copy is current. It lacks writes only if its disk had failed
-	// unnoticed just before the outage.
+	// unnoticed just before the outage, or if it lost power together with the writer.
 	LossUnlikely Loss = iota + 1
 	// LossSinceDrop means that the copy lacks all writes since it was last current.
 	LossSinceDrop

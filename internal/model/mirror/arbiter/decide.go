@@ -103,6 +103,8 @@ func (d *decision) alone() Step {
 		return Grow
 	case d.wantsReplacement():
 		return d.replace(d.world.Replacement)
+	case d.peerDamaged():
+		return d.replace(d.Peer.Node)
 	case !d.hasCopy(d.Peer.Node, peer):
 		return None
 	case peer.Refusals >= maxRefusals:
@@ -114,6 +116,13 @@ func (d *decision) alone() Step {
 		return Join
 	}
 	return None
+}
+
+// peerDamaged reports whether the peer must begin again with an empty copy. Its report need not answer the
+// current record, because a faulty node stores no records.
+func (d *decision) peerDamaged() bool {
+	r := d.world.node(d.Peer.Node).Report
+	return r != nil && r.Damaged && r.Copy == d.Peer.ID
 }
 
 func readyToJoin(r *mirror.Report) bool {

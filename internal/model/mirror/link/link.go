@@ -22,7 +22,8 @@ const NotInstalled = "warren-mirror is not installed, or its socket is stopped: 
 	"run `warrenctl machine add --mirror root@MACHINE`, or install the package and enable warren-mirror.socket"
 
 // NoModule is the value of Support.Missing for a machine whose kernel has no DRBD.
-const NoModule = "the kernel has no module drbd: on Ubuntu, install linux-modules-extra-$(uname -r); " +
+const NoModule = "the kernel has no module drbd: on Ubuntu, install the meta package linux-image-generic, or the one for your cloud, " +
+	"such as linux-modules-extra-aws; " +
 	"the kernels of Debian have it, those of Rocky Linux and AlmaLinux do not"
 
 // Request is a message from the agent. One field is set.
@@ -109,6 +110,10 @@ type Support struct {
 	// FreeBytes is the free space for new copies. It is measured for each connection, once a
 	// minute, and after a copy was created, enlarged or removed.
 	FreeBytes uint64
+	// Warning says what endangers the copies.
+	Warning string `json:",omitempty"`
+	// Untested means that existing copies run on an untested DRBD, and that the node wants no new ones.
+	Untested bool `json:",omitempty"`
 }
 
 // Status describes one volume.
