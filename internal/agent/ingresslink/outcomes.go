@@ -70,6 +70,7 @@ func (s *outcomes) count(o *warrenv1.RequestOutcome) {
 		r.failedPath = path
 		r.vote(o.GetClient(), 1)
 	case unanswered, status == statusGaveUp:
+	case status >= http.StatusInternalServerError: // an overloaded site often mixes timeouts and errors
 	case status == http.StatusPermanentRedirect: // the proxy redirects to HTTPS even if no task answers
 	default:
 		r.vote(o.GetClient(), 0)
@@ -137,15 +138,16 @@ func (h *Hub) TakeRoutes() (all []*warrenv1.RouteRequests) {
 
 func (r *routeOutcomes) take() *warrenv1.RouteRequests {
 	m := &warrenv1.RouteRequests{Clients: uint64(len(r.clients))}
-	for _, c := range r.clients {
+	for client, c := range r.clients {
 		m.Requests += c.requests
 		m.Unanswered += c.unanswered
 		if 2*c.unanswered > c.requests {
 			m.FailedClients++
+			m.OnlyClient = &client
 		}
 	}
-	if m.GetFailedClients() == 1 && !r.broad { // one client and one path say nothing about the route
-		m = &warrenv1.RouteRequests{Requests: m.GetRequests() - m.GetUnanswered(), Clients: m.GetClients() - 1}
+	if m.GetFailedClients() > 1 || r.broad {
+		m.OnlyClient = nil
 	}
 	clear(r.clients)
 	r.failedPath, r.broad = 0, false

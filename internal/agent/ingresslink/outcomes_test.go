@@ -26,6 +26,7 @@ func TestWhichRequestsCountAsUnanswered(t *testing.T) {
 		"one path, one client":  {slices.Repeat([]request{{1, 1, 499, 2 * s}}, 100), 0},
 		"scanner":               {[]request{{1, 0, 499, s / 10}, {1, 5, 499, 2 * s}, {1, 7, 504, 60 * s}}, 0},
 		"long poll":             {[]request{{3, 1, 200, 25 * s}, {1, 1, 499, 20 * s}, {2, 1, 499, 20 * s}}, 0},
+		"among errors":          {[]request{{1, 0, 502, 0}, {1, 0, 502, 0}, {1, 0, 499, 2 * s}}, 1},
 		"server error":          {[]request{{1, 0, 500, 0}}, 0},
 	} {
 		h := &Hub{outcomes: map[string]*outcomes{}}
@@ -35,7 +36,9 @@ func TestWhichRequestsCountAsUnanswered(t *testing.T) {
 				h.countOutcomes([]*warrenv1.AccessLine{{ServiceId: "web", Outcome: o}})
 			}
 			for _, r := range h.TakeRoutes() {
-				failed += r.GetFailedClients()
+				if r.OnlyClient == nil {
+					failed += r.GetFailedClients()
+				}
 			}
 			return failed
 		}

@@ -27,7 +27,7 @@ func (h *History) Called(who caller.Caller, fields map[string]string) {
 		fields[key] = strings.ToValidUTF8(value, "?")
 	}
 	if fields["command"] != "" { // only admins read calls
-		fields["command"] = h.cutAtSecret(s, s.Secrets(warrenv1.SecretKind_SECRET_KIND_SECRET), fields["command"])
+		fields["command"] = h.hideSecrets(s, s.Secrets(warrenv1.SecretKind_SECRET_KIND_SECRET), fields["command"])
 	}
 	e := &warrenv1.HistoryEntry{Time: timestamppb.Now(), Kind: warrenv1.HistoryKind_HISTORY_KIND_CALL, By: fields["name"], Call: fields}
 	object := fields["object"]

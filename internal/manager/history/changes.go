@@ -18,6 +18,7 @@ import (
 	"github.com/cuemby/warren/internal/model/composefile"
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
+	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -45,9 +46,13 @@ func (h *History) recordChanges(ctx context.Context) {
 				entry.Position, entry.Identity = uint8(min(i, math.MaxUint8)), e.GetObjectId()+" "+e.GetNodeId()+" "+e.GetAction()
 				h.add(entry, e.GetAction())
 			}
-			if after, is := c.After.(*warrenv1.StackDeploy); is {
+			switch after := c.After.(type) {
+			case *warrenv1.StackDeploy:
 				before, _ := c.Before.(*warrenv1.StackDeploy)
 				h.recordDeploy(batch.Snapshot, before, after)
+			case *statev1.Member:
+				before, _ := c.Before.(*statev1.Member)
+				h.recordReachable(before, after)
 			}
 		}
 	}
@@ -68,7 +73,9 @@ func (h *History) entryOf(s state.Snapshot, c state.Change, e *warrenv1.Event) h
 	entry.Text = e.GetMessage()
 	service, _ := cmp.Or(c.After, c.Before).(*warrenv1.Service)
 	switch {
-	case e.GetObject() == warrenv1.EventObject_EVENT_OBJECT_TASK, service.GetSpec().GetLabels()[specs.ScheduleLabel] != "":
+	case service.GetSpec().GetLabels()[specs.ScheduleLabel] != "": // the schedule reports the result of its run
+		entry.Routine = true
+	case e.GetObject() == warrenv1.EventObject_EVENT_OBJECT_TASK:
 		entry.Routine = !entry.GetFailure()
 		if entry.GetFailure() && e.GetNodeName() != "" {
 			entry.Text = strings.Replace(entry.GetText(), "task "+e.GetObjectName(), e.GetObjectName()+" on "+e.GetNodeName(), 1)
@@ -79,11 +86,8 @@ func (h *History) entryOf(s state.Snapshot, c state.Change, e *warrenv1.Event) h
 		entry.Routine = true
 	default:
 		entry.Kind, entry.Table = warrenv1.HistoryKind_HISTORY_KIND_CHANGE, historydb.Changes
-		if before, _ := c.Before.(*warrenv1.Service); before != nil && (e.GetAction() == "updated" || e.GetAction() == "scaled") {
-			only := func(s *warrenv1.Service) *warrenv1.StackSpec {
-				return &warrenv1.StackSpec{Services: []*warrenv1.ServiceSpec{s.GetSpec()}}
-			}
-			summary := describe(entry.HistoryEntry, only(before), only(service))
+		if before := stackWith(c.Before); before != nil && (e.GetAction() == "updated" || e.GetAction() == "scaled") {
+			summary := describe(entry.HistoryEntry, before, stackWith(c.After))
 			if e.GetAction() == "updated" {
 				entry.Text += texts.WithPrefix(": ", summary)
 			}
@@ -112,12 +116,34 @@ func (h *History) recordDeploy(s state.Snapshot, before, d *warrenv1.StackDeploy
 		previous := s.StackDeploy(d.GetStack(), d.GetNumber()-1)
 		summary := describe(e, stackops.WithFileSizes(s, h.Secret, previous.GetSpec()), stackops.WithFileSizes(s, h.Secret, d.GetSpec()))
 		e.Text += texts.WithPrefix(": ", summary)
-	case len(before.GetPending()) > 0 && len(d.GetPending())+len(d.GetFailures()) == 0 && s.Stack(d.GetStack()).GetDeploy() == d.GetNumber():
+	case len(before.GetPending()) > 0 && len(d.GetPending())+len(d.GetFailures()) == 0 && runsRevisions(s, before.GetPending()):
 		e.Text += " has succeeded"
 	default:
 		return
 	}
 	h.add(historydb.Entry{HistoryEntry: e, Table: historydb.Changes, Identity: d.GetMeta().GetId()}, "")
+}
+
+// runsRevisions reports whether services still have these revisions. A deploy also ends without a failure if
+// its services are removed, or changed again.
+func runsRevisions(s state.Snapshot, revisions map[string]uint64) bool {
+	for name, revision := range revisions {
+		if service := s.ServiceByName(name); service.GetRevision() != revision || service.GetRemoving() {
+			return false
+		}
+	}
+	return true
+}
+
+// stackWith returns a stack that contains only this service or schedule, or nil for other objects.
+func stackWith(object state.Object) *warrenv1.StackSpec {
+	switch o := object.(type) {
+	case *warrenv1.Service:
+		return &warrenv1.StackSpec{Services: []*warrenv1.ServiceSpec{o.GetSpec()}}
+	case *warrenv1.Schedule:
+		return &warrenv1.StackSpec{Schedules: []*warrenv1.ScheduleSpec{o.GetSpec()}}
+	}
+	return nil
 }
 
 // describe sets the diff of an entry, and returns a summary of it.

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"strings"
@@ -22,6 +23,16 @@ const (
 	conditionPause = 2 * time.Second
 	conditionShare = 100
 )
+
+// proofTime is how long a service must work until it counts as recovered. A crash loop works for moments.
+const proofTime = 15 * time.Second
+
+// problem is the last recorded state of a service that has failed.
+type problem struct {
+	state   warrenv1.ConditionState
+	working time.Time // since when it has worked again; zero while it fails
+	cause   warrenv1.Bottleneck
+}
 
 // RecordConditions records when services begin to fail and when they work again, until ctx ends. Only the
 // leader runs it. The conditions of nodes, managers and volumes have events.
@@ -45,12 +56,12 @@ func (h *History) RecordConditions(ctx context.Context) error {
 }
 
 // recordedProblems returns the services that failed at the end of the last leadership, by their names.
-func (h *History) recordedProblems() map[string]warrenv1.ConditionState {
-	problems, now := map[string]warrenv1.ConditionState{}, time.Now()
+func (h *History) recordedProblems() map[string]problem {
+	problems, now := map[string]problem{}, time.Now()
 	// After an error, the present problems are recorded once more.
 	_ = h.DB.Entries(historydb.Range{After: historydb.Key(now.Add(-defaultPeriod)), Before: historydb.Key(now)}, func(_ []byte, e *warrenv1.HistoryEntry) bool {
 		if e.GetKind() == warrenv1.HistoryKind_HISTORY_KIND_CONDITION {
-			problems[e.GetService()] = e.GetState()
+			problems[e.GetService()] = problem{state: e.GetState()}
 		}
 		return true
 	})
@@ -58,10 +69,10 @@ func (h *History) recordedProblems() map[string]warrenv1.ConditionState {
 }
 
 // compareConditions records the changes of conditions, and returns when the next one can happen by itself.
-func (h *History) compareConditions(s state.Snapshot, known map[string]warrenv1.ConditionState, now time.Time) (next time.Time) {
+func (h *History) compareConditions(s state.Snapshot, known map[string]problem, now time.Time) (next time.Time) {
 	judge := condition.New(s, now)
-	maps.DeleteFunc(known, func(name string, was warrenv1.ConditionState) bool {
-		return s.ServiceByName(name) == nil || !specs.IsProblem(was)
+	maps.DeleteFunc(known, func(name string, was problem) bool {
+		return s.ServiceByName(name) == nil || !specs.IsProblem(was.state)
 	})
 	for service := range s.Services() {
 		if specs.IsJob(service.GetSpec()) {
@@ -75,15 +86,24 @@ func (h *History) compareConditions(s state.Snapshot, known map[string]warrenv1.
 			Time: timestamppb.New(now), Kind: warrenv1.HistoryKind_HISTORY_KIND_CONDITION, State: c.GetState(),
 			Stack: scope.StackOf(service.GetSpec()), Service: name, Failure: specs.IsProblem(c.GetState()),
 		}
-		switch was, failed := known[name]; {
-		case e.GetFailure() && was != c.GetState():
+		was, failed := known[name]
+		cause := cmp.Or(service.GetOutage().GetBottleneck(), was.cause)
+		switch {
+		case e.GetFailure() && (!failed || cause != was.cause || was.state == condition.Degraded && c.GetState() != was.state):
 			e.Text = h.withoutSecrets(s, e, name+" "+condition.Verb(c.GetState())+": "+c.GetReason())
-		case failed && !e.GetFailure() && c.GetState() != condition.Changing:
-			e.Text = name + " works again"
-		default:
+		case !failed:
 			continue
+		case e.GetFailure() || c.GetState() == condition.Changing:
+			known[name] = problem{state: was.state, cause: cause}
+			continue
+		case was.working.IsZero() || now.Sub(was.working) < proofTime:
+			was.working = times.Earlier(was.working, now)
+			known[name], next = was, times.Earlier(next, was.working.Add(proofTime))
+			continue
+		default:
+			e.Time, e.Text = timestamppb.New(was.working), name+" works again"
 		}
-		known[name] = c.GetState()
+		known[name] = problem{state: c.GetState(), cause: cause}
 		h.add(historydb.Entry{HistoryEntry: e, Table: historydb.Events}, "condition")
 	}
 	return next
@@ -102,6 +122,7 @@ func (h *History) AlertsSent(s state.Snapshot, receiver string, alerts []*warren
 			e.Node = a.GetObjectName()
 		}
 		problem, _, _ := strings.Cut(a.GetProblem(), ": ") // the cause has an entry of its own, without secrets
+		problem, _, _ = strings.Cut(problem, "; ")
 		if a.GetSolvedAt() != nil {
 			problem = "solved: " + problem
 		}

@@ -83,6 +83,7 @@ func (h *History) Run(ctx context.Context) {
 		}
 	}
 	running.Wait()
+	h.recordStop()
 	h.writeEntries()
 }
 

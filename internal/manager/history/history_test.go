@@ -15,6 +15,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/state/statetest"
 	"github.com/cuemby/warren/internal/model/figures"
 	"github.com/cuemby/warren/internal/model/specs"
+	"github.com/cuemby/warren/internal/texts"
 	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -113,7 +114,7 @@ func TestSecretsStayOutOfTexts(t *testing.T) {
 		Meta: &warrenv1.Meta{Id: specs.SecretID(kind, "db")}, Spec: &warrenv1.SecretSpec{Kind: kind, Name: "db"}, Versions: []*warrenv1.SecretVersion{{Number: 1}},
 	})
 	for _, c := range [][3]string{
-		{"web", "down: wrong " + password + "!", "down: wrong [hidden]"},
+		{"web", "down: wrong " + password + "!", "down: wrong [hidden]!"},
 		{"web", "down: " + password[:15] + "…", "down: [hidden]"},
 		{"web", "down: a crash", "down: a crash"},
 		{"other", "guess: " + password, "guess: " + password},
@@ -134,5 +135,26 @@ func TestDiffHidesEnvironmentValues(t *testing.T) {
 	describe(e, spec("old"), spec(password))
 	if got := strings.Join(e.GetDiff(), "\n"); strings.Contains(got, password) || !strings.Contains(got, "TOKEN") || !strings.Contains(got, "KEY") {
 		t.Errorf("the diff is\n%s", got)
+	}
+}
+
+func TestBriefRecoveryIsNotRecorded(t *testing.T) {
+	h := newHistory(t)
+	stateWith := func(outage *warrenv1.RouteOutage) state.Snapshot {
+		web := statetest.Replicated("web", 1, func(s *warrenv1.Service) { s.Outage = outage })
+		task := statetest.Task("t1", "web", 1, "n1", statetest.In(warrenv1.TaskState_TASK_STATE_RUNNING))
+		return statetest.New(t, statetest.Cluster(), statetest.Node("n1"), web, statetest.Revision(web), task).Snapshot()
+	}
+	down, degraded, works := stateWith(&warrenv1.RouteOutage{Total: true}), stateWith(&warrenv1.RouteOutage{}), stateWith(nil)
+	known := map[string]problem{}
+	for i, s := range []state.Snapshot{works, degraded, down, degraded, works, down, works, works, works, works} {
+		h.compareConditions(s, known, time.Now().Add(time.Duration(i)*10*time.Second))
+	}
+	var got []string
+	for _, e := range h.entries {
+		got = append(got, texts.Enum(e.GetState()))
+	}
+	if fmt.Sprint(got) != "[degraded down working]" {
+		t.Errorf("the history has %v", got)
 	}
 }

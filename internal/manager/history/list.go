@@ -43,7 +43,7 @@ func (h *History) ListHistory(ctx context.Context, req *warrenv1.ListHistoryRequ
 		s.until = time.Unix(0, int64(binary.BigEndian.Uint64(r.Before)))
 	}
 	h.writeEntries()
-	res, size, latest := &warrenv1.ListHistoryResponse{Warning: h.DB.Problem()}, 0, folds{}
+	res, size, latest := &warrenv1.ListHistoryResponse{}, 0, folds{}
 	err = h.DB.Entries(r, func(key []byte, e *warrenv1.HistoryEntry) bool {
 		if !s.hasEntry(e) || !isWanted(req, e) || !req.GetAll() && latest.absorb(e) {
 			return ctx.Err() == nil
@@ -54,6 +54,7 @@ func (h *History) ListHistory(ctx context.Context, req *warrenv1.ListHistoryRequ
 		}
 		return res.GetNextPageToken() == ""
 	})
+	res.Warning = h.DB.Problem()
 	if err == nil && req.GetUser() == "" && s.since.Before(s.until) {
 		var shifts []*warrenv1.HistoryEntry
 		shifts, err = h.shifts(s, res.GetEntries())
@@ -74,12 +75,12 @@ func isWanted(req *warrenv1.ListHistoryRequest, e *warrenv1.HistoryEntry) bool {
 	return req.GetAll() || !e.GetRoutine() || req.GetUser() != "" && e.GetKind() == warrenv1.HistoryKind_HISTORY_KIND_CALL
 }
 
-// folds contains the listed failures of tasks and calls, by their text without the attempt.
+// folds contains the listed calls and failures of tasks, by their text without the attempt.
 type folds map[string]*warrenv1.HistoryEntry
 
 // absorb reports whether a listed entry repeats the older entry e. If so, it now stands for both.
 func (f folds) absorb(e *warrenv1.HistoryEntry) bool {
-	if !e.GetFailure() || e.GetCall() == nil && e.GetEvent().GetObject() != warrenv1.EventObject_EVENT_OBJECT_TASK {
+	if e.GetCall() == nil && (!e.GetFailure() || e.GetEvent().GetObject() != warrenv1.EventObject_EVENT_OBJECT_TASK) {
 		return false
 	}
 	key := e.GetBy() + strings.Replace(e.GetText(), fmt.Sprint("attempt ", e.GetEvent().GetAttempt()), "", 1)

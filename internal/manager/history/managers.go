@@ -6,8 +6,12 @@ import (
 	"maps"
 	"sync"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/cuemby/warren/internal/manager/history/historydb"
 	"github.com/cuemby/warren/internal/rpc"
 	"github.com/cuemby/warren/internal/times"
+	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
 )
@@ -59,6 +63,10 @@ func (h *History) follow(ctx context.Context, addr string) error {
 	defer closeClient()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	go func() {
+		await(ctx, receiver.Outdated)
+		cancel()
+	}()
 	stream, err := warrenv1connect.NewHistoryServiceClient(client).StreamHistory(ctx, receiver.Request)
 	if err != nil {
 		return err
@@ -73,4 +81,28 @@ func (h *History) follow(ctx context.Context, addr string) error {
 	}
 	cancel() // the stream does not end by itself
 	return errors.Join(err, stream.Close())
+}
+
+// recordReachable records that the leader has lost a manager, or reaches it again.
+func (h *History) recordReachable(before, m *statev1.Member) {
+	switch was, is := before.GetUnreachableSince() != nil, m.GetUnreachableSince() != nil; {
+	case is && !was:
+		h.recordManager(m, m.GetMeta().GetUpdatedAt(), "is unreachable", true)
+	case was && !is:
+		h.recordManager(m, m.GetMeta().GetUpdatedAt(), "is reachable again", false)
+	}
+}
+
+// recordStop records the end of this manager. If the quorum ends with it, the state cannot show this.
+func (h *History) recordStop() {
+	if m := h.Store.Snapshot().Member(h.Self()); m != nil {
+		h.recordManager(m, timestamppb.Now(), "was stopped", false)
+	}
+}
+
+func (h *History) recordManager(m *statev1.Member, at *timestamppb.Timestamp, what string, failure bool) {
+	h.add(historydb.Entry{Table: historydb.Events, HistoryEntry: &warrenv1.HistoryEntry{
+		Time: at, Kind: warrenv1.HistoryKind_HISTORY_KIND_CONDITION, Node: m.GetHostname(), Failure: failure,
+		Text: "manager " + m.GetHostname() + " " + what,
+	}}, "manager")
 }

@@ -21,7 +21,7 @@ const (
 	secretStart = 12
 )
 
-// withoutSecrets shortens a text that may quote a container's logs, which follow the first colon. It looks
+// withoutSecrets cleans a text that may quote a container's logs, which follow the first colon. It looks
 // only for the secrets of the entry's own services: otherwise, a user could test guesses of other secrets.
 func (h *History) withoutSecrets(s state.Snapshot, about *warrenv1.HistoryEntry, text string) string {
 	head, quoted, found := strings.Cut(text, ": ")
@@ -48,12 +48,12 @@ func (h *History) withoutSecrets(s state.Snapshot, about *warrenv1.HistoryEntry,
 			}
 		}
 	}
-	return head + ": " + h.cutAtSecret(s, maps.Keys(secrets), quoted)
+	return head + ": " + h.hideSecrets(s, maps.Keys(secrets), quoted)
 }
 
-// cutAtSecret returns the text up to the first line or value of a secret in it.
-func (h *History) cutAtSecret(s state.Snapshot, secrets iter.Seq[*warrenv1.Secret], text string) string {
-	end := len(text)
+// hideSecrets replaces the lines and values of secrets in a text.
+func (h *History) hideSecrets(s state.Snapshot, secrets iter.Seq[*warrenv1.Secret], text string) string {
+	masked := []byte(text)
 	for secret := range secrets {
 		for _, version := range secret.GetVersions() {
 			value, err := h.Secret(s, secret.GetMeta().GetId(), version.GetNumber())
@@ -62,18 +62,27 @@ func (h *History) cutAtSecret(s state.Snapshot, secrets iter.Seq[*warrenv1.Secre
 			}
 			for line := range strings.Lines(string(value)) {
 				assigned := line[strings.IndexAny(line, "=:")+1:] // as in PASSWORD=value
-				for _, word := range []string{strings.TrimSpace(line), strings.Trim(assigned, " \t\r\n\"',")} {
-					if at := strings.Index(text, word[:min(len(word), secretStart)]); at >= 0 && len(word) >= minSecret {
-						end = min(end, at)
-					}
-				}
+				mask(masked, text, strings.TrimSpace(line))
+				mask(masked, text, strings.Trim(assigned, " \t\r\n\"',"))
 			}
 		}
 	}
-	if end == len(text) {
-		return text
+	return strings.ToValidUTF8(string(masked), hidden)
+}
+
+// mask finds a word in a text, and overwrites it in a copy of the text with bytes that are invalid in UTF-8.
+// If only the start matches, the word may have been quoted, so the mask reaches to the next space.
+func mask(masked []byte, text, word string) {
+	for from := 0; len(word) >= minSecret; {
+		at := strings.Index(text[from:], word[:min(len(word), secretStart)])
+		if at < 0 {
+			return
+		}
+		rest := word
+		for from += at; from < len(text) && rest != "" && (text[from] == rest[0] || text[from] != ' '); from++ {
+			rest, masked[from] = strings.TrimPrefix(rest, text[from:from+1]), 0xff
+		}
 	}
-	return strings.ToValidUTF8(text[:end], "") + hidden
 }
 
 // withoutValues hides the values of environment variables in a diff. They often are passwords, and the history

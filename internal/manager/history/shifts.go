@@ -45,7 +45,7 @@ var measures = []measure{
 		value: (*warrenv1.FigurePoint).GetResponseP95Seconds, show: texts.Seconds,
 	},
 	{
-		format: "failed requests %s → %s", factor: 3, least: 10, web: true,
+		format: "failed requests %s → %s", factor: 1.5, least: 15, web: true,
 		value: func(p *warrenv1.FigurePoint) float64 {
 			return 100 * p.GetErrors().GetMean() / p.GetRequests().GetMean()
 		},
@@ -93,7 +93,7 @@ func (h *History) shifts(s *selection, entries []*warrenv1.HistoryEntry) (found 
 	for series, points := range c.Series {
 		baselines, near := make([]baseline, len(measures)), slices.Concat(moments[series.Name], moments[series.Group])
 		for i := range points {
-			end := c.At(i + 1).Add(-1) // after the entries of the step, which may be the cause
+			end := c.At(i + 1).Add(-time.Millisecond) // after the entries of the step, which may be the cause
 			parts, web := compare(baselines, &points[i], series.Object == serviceObject)
 			isNear := func(at time.Time) bool { return at.Sub(end).Abs() <= around+c.Step }
 			if len(parts) == 0 || end.Before(s.since) || (!web || s.GetName() == "") && !slices.ContainsFunc(near, isNear) {

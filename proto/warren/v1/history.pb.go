@@ -32,7 +32,7 @@ const (
 	HistoryKind_HISTORY_KIND_EVENT       HistoryKind = 1
 	// A change of settings, or its result.
 	HistoryKind_HISTORY_KIND_CHANGE HistoryKind = 2
-	// A service has begun to fail, or works again.
+	// A service or a manager has begun to fail, or works again.
 	HistoryKind_HISTORY_KIND_CONDITION HistoryKind = 3
 	HistoryKind_HISTORY_KIND_ALERT     HistoryKind = 4
 	// A call of the API. Only admins receive these entries.

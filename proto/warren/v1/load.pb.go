@@ -224,6 +224,8 @@ type RouteRequests struct {
 	Clients    uint64 `protobuf:"varint,5,opt,name=clients,proto3" json:"clients,omitempty"`
 	// The clients for which most requests were unanswered.
 	FailedClients uint64 `protobuf:"varint,6,opt,name=failed_clients,json=failedClients,proto3" json:"failed_clients,omitempty"`
+	// If only one client has failed, on one path that is not the front page: a hash of its address.
+	OnlyClient    *uint32 `protobuf:"fixed32,7,opt,name=only_client,json=onlyClient,proto3,oneof" json:"only_client,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -296,6 +298,13 @@ func (x *RouteRequests) GetClients() uint64 {
 func (x *RouteRequests) GetFailedClients() uint64 {
 	if x != nil {
 		return x.FailedClients
+	}
+	return 0
+}
+
+func (x *RouteRequests) GetOnlyClient() uint32 {
+	if x != nil && x.OnlyClient != nil {
+		return *x.OnlyClient
 	}
 	return 0
 }
@@ -460,7 +469,7 @@ const file_warren_v1_load_proto_rawDesc = "" +
 	"\xbaH\a\x9a\x01\x04\x10\xa0\x8d\x06R\x06limits\x1aP\n" +
 	"\vLimitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
-	"\x05value\x18\x02 \x01(\x0e2\x15.warren.v1.BottleneckR\x05value:\x028\x01\"\xc1\x01\n" +
+	"\x05value\x18\x02 \x01(\x0e2\x15.warren.v1.BottleneckR\x05value:\x028\x01\"\xf7\x01\n" +
 	"\rRouteRequests\x12\x1d\n" +
 	"\n" +
 	"service_id\x18\x01 \x01(\tR\tserviceId\x12\x14\n" +
@@ -470,7 +479,10 @@ const file_warren_v1_load_proto_rawDesc = "" +
 	"unanswered\x18\x04 \x01(\x04R\n" +
 	"unanswered\x12\x18\n" +
 	"\aclients\x18\x05 \x01(\x04R\aclients\x12%\n" +
-	"\x0efailed_clients\x18\x06 \x01(\x04R\rfailedClients\";\n" +
+	"\x0efailed_clients\x18\x06 \x01(\x04R\rfailedClients\x12$\n" +
+	"\vonly_client\x18\a \x01(\aH\x00R\n" +
+	"onlyClient\x88\x01\x01B\x0e\n" +
+	"\f_only_client\";\n" +
 	"\bTaskLoad\x12\x17\n" +
 	"\atask_id\x18\x01 \x01(\tR\x06taskId\x12\x16\n" +
 	"\x06amount\x18\x02 \x01(\x04R\x06amount\"\xe3\x01\n" +
@@ -538,6 +550,7 @@ func file_warren_v1_load_proto_init() {
 		return
 	}
 	file_warren_v1_since_proto_init()
+	file_warren_v1_load_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -53,10 +53,12 @@ type streak struct {
 	first, last time.Time // the start of its first report with failures, and the arrival of the last one
 	seen        time.Time // when most requests were last found to fail
 	failures    uint64
+	// onlyClient is set while all failures come from one client on one path, which says nothing about the route.
+	onlyClient *uint32
 }
 
 func (s *streak) isOutage() bool {
-	return s.failures >= minFailures && s.last.Sub(s.first).Round(decideInterval) >= outageTime
+	return s.onlyClient == nil && s.failures >= minFailures && s.last.Sub(s.first).Round(decideInterval) >= outageTime
 }
 
 // New returns a worker without reports.
@@ -78,7 +80,10 @@ func (w *Worker) Receive(node string, load *warrenv1.LoadReport) {
 		if r.GetFailedClients() == 0 {
 			continue
 		}
-		found := cmp.Or(w.failing[routeOf(r)], &streak{first: now.Add(-reportTime)})
+		found := cmp.Or(w.failing[routeOf(r)], &streak{first: now.Add(-reportTime), onlyClient: r.OnlyClient})
+		if found.onlyClient != nil && (r.OnlyClient == nil || r.GetOnlyClient() != *found.onlyClient) {
+			found.onlyClient = nil
+		}
 		found.last, found.failures = now, found.failures+r.GetUnanswered()
 		w.failing[routeOf(r)] = found
 		w.wake()
@@ -125,7 +130,7 @@ func (w *Worker) resume(s state.Snapshot, now time.Time) {
 	clear(w.failing)
 	for service := range s.Services() {
 		if o := service.GetOutage(); o != nil {
-			w.failing[route{service.GetMeta().GetId(), o.GetRoute()}] = &streak{o.GetSince().AsTime(), now, now, minFailures}
+			w.failing[route{service.GetMeta().GetId(), o.GetRoute()}] = &streak{o.GetSince().AsTime(), now, now, minFailures, nil}
 			w.wake()
 		}
 	}

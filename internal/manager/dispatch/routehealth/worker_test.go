@@ -91,3 +91,22 @@ func TestOverloadNamesOnlyVisibleTasks(t *testing.T) {
 		}
 	})
 }
+
+func TestOnePathNeedsTwoClientsAmongAllNodes(t *testing.T) {
+	for second, want := range map[uint32]bool{1: false, 2: true} {
+		synctest.Test(t, func(t *testing.T) {
+			w := startWorker(t)
+			for range 5 {
+				for node, client := range map[string]uint32{"n1": 1, "n2": second} {
+					w.Receive(node, &warrenv1.LoadReport{Routes: []*warrenv1.RouteRequests{{
+						ServiceId: "web", Route: "shop.test", Requests: 9, Unanswered: 9, Clients: 1, FailedClients: 1, OnlyClient: &client,
+					}}})
+				}
+				time.Sleep(reportTime)
+			}
+			if got := w.store.Snapshot().Service("web").GetOutage(); (got != nil) != want {
+				t.Errorf("with the clients 1 and %d, the outage is %v", second, got)
+			}
+		})
+	}
+}

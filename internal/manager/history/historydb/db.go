@@ -23,6 +23,8 @@ const (
 	maxBytes = 1 << 30
 	// minFreeBytes is the disk space that the history leaves to the cluster's state.
 	minFreeBytes = 128 << 20
+	// refillTime is for how long answers have a warning after the file was replaced.
+	refillTime = time.Minute
 )
 
 // The bucket metaBucket has the ids of the cluster and of the file. Its sequence is the file's version.
@@ -38,16 +40,21 @@ type DB struct {
 	logger   *slog.Logger
 	maxBytes int64
 
-	mu      sync.Mutex
-	file    *bbolt.DB // nil while the file is not open
-	opened  os.FileInfo
-	changed chan struct{} // closed by the next change
-	problem string        // why the last write has failed
+	mu       sync.Mutex
+	file     *bbolt.DB // nil while the file is not open
+	opened   os.FileInfo
+	changed  chan struct{} // closed by the next change
+	replaced chan struct{} // closed when the open file is given up
+	refilled time.Time     // when the other managers should have filled a replaced file
+	problem  string        // why the last write has failed
 }
 
 // New returns the history in a folder. The function `cluster` returns the id of the manager's cluster, or "".
 func New(folder string, cluster func() string, logger *slog.Logger) *DB {
-	return &DB{path: filepath.Join(folder, FileName), cluster: cluster, logger: logger, maxBytes: maxBytes, changed: make(chan struct{})}
+	return &DB{
+		path: filepath.Join(folder, FileName), cluster: cluster, logger: logger, maxBytes: maxBytes,
+		changed: make(chan struct{}), replaced: make(chan struct{}),
+	}
 }
 
 // Delete deletes the history in a folder.
@@ -67,10 +74,13 @@ func (d *DB) Close() error {
 	return d.file.Close()
 }
 
-// Problem returns why the history is not written at the moment, or "".
+// Problem returns why the history may be incomplete at the moment, or "".
 func (d *DB) Problem() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.problem == "" && time.Now().Before(d.refilled) {
+		return "the history's file was damaged or deleted, and the other managers may still be filling the new one"
+	}
 	return d.problem
 }
 
@@ -151,6 +161,8 @@ func (d *DB) load(cluster string) (err error) {
 // holds d.mu.
 func (d *DB) release() {
 	if file := d.file; file != nil {
+		close(d.replaced)
+		d.replaced, d.refilled = make(chan struct{}), time.Now().Add(refillTime)
 		go func() { _ = guard(file.Close) }() // each transaction has already synchronized its writes
 	}
 	d.file = nil

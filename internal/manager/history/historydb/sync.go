@@ -108,6 +108,8 @@ func (d *DB) sendPeriod(t *Table, start time.Time, after uint64, send func(*warr
 // Receiver stores the answers of one call of StreamHistory.
 type Receiver struct {
 	Request *warrenv1.StreamHistoryRequest
+	// Outdated is closed if the file is replaced. A new call must then ask for all records.
+	Outdated <-chan struct{}
 
 	db      *DB
 	file    string
@@ -118,12 +120,16 @@ type Receiver struct {
 // NewReceiver returns a receiver whose request asks for all records that the file may lack.
 func (d *DB) NewReceiver() (*Receiver, error) {
 	r := &Receiver{db: d, Request: &warrenv1.StreamHistoryRequest{Versions: map[string]uint64{}}}
-	return r, d.view(func(tx *bbolt.Tx) error {
+	err := d.view(func(tx *bbolt.Tx) error {
 		for file, version := range records(tx.Bucket(peersBucket), nil) {
 			r.Request.Versions[string(file)] = binary.BigEndian.Uint64(version)
 		}
 		return checkFile(tx, &r.file)
 	})
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	r.Outdated = d.replaced
+	return r, err
 }
 
 // Receive stores a message, possibly together with the next ones. After an error, begin a new call.

@@ -56,9 +56,12 @@ export function Chart(props: {
 	const pointed = useSignal<number | undefined>(undefined);
 	const peak = Math.max(0, ...points.map((p) => p.peak ?? p.value ?? 0));
 	const top = roundedUp(Math.max(peak, props.least), props.base ?? 10);
+	const step = (points[1]?.at ?? 0) - (points[0]?.at ?? 0);
 	// A minute arrives some seconds after its end.
 	const shown =
-		pointed.value === undefined ? points.slice(-3).findLast((p) => p.value !== undefined) : points[pointed.value];
+		pointed.value === undefined
+			? points.slice(step > 60_000 ? -2 : -3).findLast((p) => p.value !== undefined)
+			: points[pointed.value];
 	const [begin, end] = [points[0]?.at ?? 0, points.at(-1)?.at ?? 1];
 	const x = (m: Mark) => Math.min(100, Math.round((200 * (m.at - begin)) / (end - begin)) / 2);
 	const marks = new Map(props.marks.map((m) => [`${x(m)} ${m.bad}`, m]));
@@ -72,10 +75,10 @@ export function Chart(props: {
 			<figcaption>
 				{props.name}{" "}
 				<span>
-					{pointed.value !== undefined && shown && (
+					{(pointed.value !== undefined || step > 60_000) && shown && (
 						<small>
 							{clock(shown.at)}
-							{shown.peak !== undefined && `, peak ${format(shown.peak)}`}{" "}
+							{pointed.value !== undefined && shown.peak !== undefined && `, peak ${format(shown.peak)}`}{" "}
 						</small>
 					)}
 					<strong>{shown?.value === undefined ? "no data" : format(shown.value)}</strong>
@@ -98,7 +101,7 @@ export function Chart(props: {
 			>
 				<path class="grid" d="M0 0H100M0 50H100M0 100H100" />
 				{[...marks].map(([key, m]) => (
-					<path key={key} class={m.bad ? "mark failed" : "mark"} d={`M${x(m)} 0V100`}>
+					<path key={key} class={m.bad ? "mark failed" : "mark"} d={`M${x(m)} 0V14`}>
 						<title>{m.text}</title>
 					</path>
 				))}

@@ -554,7 +554,7 @@ export enum HistoryKind {
   CHANGE = 2,
 
   /**
-   * A service has begun to fail, or works again.
+   * A service or a manager has begun to fail, or works again.
    *
    * @generated from enum value: HISTORY_KIND_CONDITION = 3;
    */
