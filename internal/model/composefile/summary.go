@@ -21,15 +21,12 @@ const maxSummary = 6
 // changed".
 func Summary(stack string, before, after *warrenv1.StackSpec) string {
 	var parts []string
-	e, old := &export{stack: stack}, map[string]*warrenv1.ServiceSpec{}
-	for _, s := range specs.StackTemplates(before) {
-		old[s.GetName()] = s
-	}
-	for _, s := range specs.StackTemplates(after) {
-		if change := serviceChange(old[s.GetName()], s); change != "" {
-			parts = append(parts, e.short(s.GetName())+" "+change)
+	e, old, next := &export{stack: stack}, byName(before), byName(after)
+	for _, name := range slices.Sorted(maps.Keys(next)) {
+		if change := serviceChange(old[name], next[name]); change != "" {
+			parts = append(parts, e.short(name)+" "+change)
 		}
-		delete(old, s.GetName())
+		delete(old, name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(old)) {
 		parts = append(parts, e.short(name)+" left out")
@@ -47,6 +44,18 @@ func Summary(stack string, before, after *warrenv1.StackSpec) string {
 		parts = append(parts[:maxSummary], fmt.Sprintf("and %d more", more))
 	}
 	return texts.ShortDigests(strings.Join(parts, ", "))
+}
+
+// byName returns the services of a stack, and the jobs of its schedules.
+func byName(spec *warrenv1.StackSpec) map[string]*warrenv1.ServiceSpec {
+	all := map[string]*warrenv1.ServiceSpec{}
+	for _, s := range spec.GetServices() {
+		all[s.GetName()] = s
+	}
+	for _, s := range spec.GetSchedules() {
+		all[s.GetName()] = cmp.Or(s.GetJob(), &warrenv1.ServiceSpec{})
+	}
+	return all
 }
 
 func serviceChange(before, after *warrenv1.ServiceSpec) string {
