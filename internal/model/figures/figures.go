@@ -38,13 +38,14 @@ const (
 	RequestsPeak // per minute
 	Errors
 	ErrorsPeak // per minute
-	Wait       // the sum of all response times, in microseconds
+	Wait       // the sum of all response times, in waitUnit
 	WaitPeak
 	histogram // the first bucket
 
 	// The first bucket counts response times below firstBound, and each further bucket doubles the bound.
-	buckets    = 18
-	firstBound = time.Millisecond
+	buckets    = 15
+	firstBound = 8 * time.Millisecond
+	waitUnit   = 100 * time.Microsecond
 )
 
 // Point contains the figures of a service or a node for some minutes.
@@ -78,15 +79,15 @@ func (p *Point) Count(wait time.Duration, failed bool) {
 	if failed {
 		p[Errors]++
 	}
-	micros := uint64(wait.Microseconds())
-	p[Wait] += micros
-	p[WaitPeak] = max(p[WaitPeak], micros)
+	units := uint64(wait.Round(waitUnit) / waitUnit)
+	p[Wait] += units
+	p[WaitPeak] = max(p[WaitPeak], units)
 	p[histogram+min(bits.Len64(uint64(wait/firstBound)), buckets-1)]++
 }
 
 // quantile estimates the response time, in seconds, that this share of the requests has not exceeded.
 func (p *Point) quantile(share float64) float64 {
-	rank, peak := share*float64(p[Requests]), float64(p[WaitPeak])/1e6
+	rank, peak := share*float64(p[Requests]), float64(p[WaitPeak])*waitUnit.Seconds()
 	low, high := 0.0, firstBound.Seconds()
 	for _, n := range p[histogram:] {
 		if n > 0 && rank <= float64(n) {
@@ -144,7 +145,7 @@ func (p *Point) Message(at time.Time) *warrenv1.FigurePoint {
 		DiskBytes:          figure(Disk, DiskPeak, Minutes, 1024),
 		Requests:           figure(Requests, RequestsPeak, WebMinutes, 1.0/60),
 		Errors:             figure(Errors, ErrorsPeak, WebMinutes, 1.0/60),
-		ResponseSeconds:    figure(Wait, WaitPeak, Requests, 1e-6),
+		ResponseSeconds:    figure(Wait, WaitPeak, Requests, waitUnit.Seconds()),
 		ResponseP95Seconds: p.quantile(0.95),
 	}
 	if minutes := float64(p[Minutes]); minutes > 0 && p[CPUTotal] > 0 { // a node
