@@ -71,6 +71,8 @@ func ofType(kind protoreflect.Name, rules protoreflect.Message, e protoreflect.E
 		case "gte", "lte":
 			done["gte"], done["lte"] = true, true
 			all = append(all, within(said["gte"], said["lte"], ""))
+		case "gt":
+			all = append(all, "more than "+figure(value))
 		case "min_len", "max_len":
 			done["min_len"], done["max_len"] = true, true
 			all = append(all, within(said["min_len"], said["max_len"], unit))
