@@ -92,7 +92,7 @@ type Report struct {
 	Faulty bool
 	// Damaged means that a flush of this copy has failed. The disk may have lost writes that DRBD counts as
 	// stored, so no resync would repair them.
-	Damaged bool
+	Damaged bool `json:",omitempty"`
 	// NoRoom means that the disk has too little free space to extend the copy to the stored size.
 	NoRoom bool
 	// Leaving means that the machine shuts down.
