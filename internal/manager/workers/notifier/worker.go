@@ -18,6 +18,9 @@ const (
 	// gather is the time between the first new problem and the message. The problems of this time
 	// arrive in one message, for example those of all services that need a lost node.
 	gather = 5 * time.Second
+	// The services of a lost node get their alerts after condition.OutageTime, which is as long as gather.
+	// gatherMargin gives the control loop the time to write them.
+	gatherMargin = 200 * time.Millisecond
 	// The wait after a failed message: its first value and its maximum. It doubles with each failure.
 	firstWait = 10 * time.Second
 	lastWait  = 10 * time.Minute
@@ -90,7 +93,7 @@ func receiverOf(s state.Snapshot, name string) *warrenv1.AlertReceiver {
 // deliver sends a receiver one message about everything that is pending. It tries again until the
 // receiver accepts the message, nothing is pending any more, or ctx ends.
 func (w *Worker) deliver(ctx context.Context, name string) {
-	wait := gather
+	wait := gather + gatherMargin
 	for retry := firstWait; times.Wait(ctx, wait); retry = min(2*retry, lastWait) {
 		var batch alerts.Batch
 		s, written := w.write(ctx, func(s state.Snapshot, t *state.Transaction) { batch = alerts.Prepare(s, t, name, time.Now()) })
