@@ -204,3 +204,15 @@ func (s *Session) SecretFrom(file string) (string, error) {
 	}
 	return secret, nil
 }
+
+// Confirm returns an error unless the user agrees. `flag` is the flag that skips the question.
+func (s *Session) Confirm(ctx context.Context, question, flag string) error {
+	if s.InputTerminal() == nil {
+		return failure.Usagef("there is no terminal for the confirmation: give %s", flag)
+	}
+	got, err := s.Ask(ctx, question+" [y/N]")
+	if word := strings.ToLower(got); err == nil && word != "y" && word != "yes" {
+		return errors.New("nothing was changed")
+	}
+	return err
+}

@@ -2886,7 +2886,9 @@ type RepairVolumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Only return the plan.
-	DryRun        bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// The plan that the user has confirmed. If the repair would now do more, it is refused.
+	Confirmed     *ConfirmedRepair `protobuf:"bytes,3,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2935,6 +2937,74 @@ func (x *RepairVolumeRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *RepairVolumeRequest) GetConfirmed() *ConfirmedRepair {
+	if x != nil {
+		return x.Confirmed
+	}
+	return nil
+}
+
+// The fields of the same names in RepairVolumeResponse.
+type ConfirmedRepair struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Node             string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	ChecksFileSystem bool                   `protobuf:"varint,2,opt,name=checks_file_system,json=checksFileSystem,proto3" json:"checks_file_system,omitempty"`
+	DifferentBytes   int64                  `protobuf:"varint,3,opt,name=different_bytes,json=differentBytes,proto3" json:"different_bytes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *ConfirmedRepair) Reset() {
+	*x = ConfirmedRepair{}
+	mi := &file_warren_v1_volume_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmedRepair) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmedRepair) ProtoMessage() {}
+
+func (x *ConfirmedRepair) ProtoReflect() protoreflect.Message {
+	mi := &file_warren_v1_volume_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmedRepair.ProtoReflect.Descriptor instead.
+func (*ConfirmedRepair) Descriptor() ([]byte, []int) {
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *ConfirmedRepair) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *ConfirmedRepair) GetChecksFileSystem() bool {
+	if x != nil {
+		return x.ChecksFileSystem
+	}
+	return false
+}
+
+func (x *ConfirmedRepair) GetDifferentBytes() int64 {
+	if x != nil {
+		return x.DifferentBytes
+	}
+	return 0
+}
+
 // The first message has the plan, and the last one the result. Each has all earlier fields, too.
 type RepairVolumeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2953,7 +3023,7 @@ type RepairVolumeResponse struct {
 
 func (x *RepairVolumeResponse) Reset() {
 	*x = RepairVolumeResponse{}
-	mi := &file_warren_v1_volume_proto_msgTypes[38]
+	mi := &file_warren_v1_volume_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2965,7 +3035,7 @@ func (x *RepairVolumeResponse) String() string {
 func (*RepairVolumeResponse) ProtoMessage() {}
 
 func (x *RepairVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[38]
+	mi := &file_warren_v1_volume_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2978,7 +3048,7 @@ func (x *RepairVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairVolumeResponse.ProtoReflect.Descriptor instead.
 func (*RepairVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{38}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RepairVolumeResponse) GetNode() string {
@@ -3031,7 +3101,7 @@ type AcceptVolumeCopyRequest struct {
 
 func (x *AcceptVolumeCopyRequest) Reset() {
 	*x = AcceptVolumeCopyRequest{}
-	mi := &file_warren_v1_volume_proto_msgTypes[39]
+	mi := &file_warren_v1_volume_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3043,7 +3113,7 @@ func (x *AcceptVolumeCopyRequest) String() string {
 func (*AcceptVolumeCopyRequest) ProtoMessage() {}
 
 func (x *AcceptVolumeCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[39]
+	mi := &file_warren_v1_volume_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3056,7 +3126,7 @@ func (x *AcceptVolumeCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptVolumeCopyRequest.ProtoReflect.Descriptor instead.
 func (*AcceptVolumeCopyRequest) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{39}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *AcceptVolumeCopyRequest) GetName() string {
@@ -3103,7 +3173,7 @@ type AcceptVolumeCopyResponse struct {
 
 func (x *AcceptVolumeCopyResponse) Reset() {
 	*x = AcceptVolumeCopyResponse{}
-	mi := &file_warren_v1_volume_proto_msgTypes[40]
+	mi := &file_warren_v1_volume_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3115,7 +3185,7 @@ func (x *AcceptVolumeCopyResponse) String() string {
 func (*AcceptVolumeCopyResponse) ProtoMessage() {}
 
 func (x *AcceptVolumeCopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warren_v1_volume_proto_msgTypes[40]
+	mi := &file_warren_v1_volume_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3128,7 +3198,7 @@ func (x *AcceptVolumeCopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptVolumeCopyResponse.ProtoReflect.Descriptor instead.
 func (*AcceptVolumeCopyResponse) Descriptor() ([]byte, []int) {
-	return file_warren_v1_volume_proto_rawDescGZIP(), []int{40}
+	return file_warren_v1_volume_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *AcceptVolumeCopyResponse) GetCurrent() bool {
@@ -3410,10 +3480,15 @@ const file_warren_v1_volume_proto_rawDesc = "" +
 	"\x05nodes\x18\x05 \x03(\tR\x05nodes\x12\x1a\n" +
 	"\bservices\x18\x06 \x03(\tR\bservices\x12\x1c\n" +
 	"\tunchanged\x18\a \x01(\bR\tunchangedB\r\n" +
-	"\v_used_bytes\"{\n" +
+	"\v_used_bytes\"\xbd\x01\n" +
 	"\x13RepairVolumeRequest\x12C\n" +
 	"\x04name\x18\x01 \x01(\tB/\xbaH\ar\x05\x10\x01\x18\xff\x01ҥ\x19!\b\x05\x10\x01\x1a\x1brepairs of mirrored volumesR\x04name\x12\x1f\n" +
-	"\adry_run\x18\x02 \x01(\bB\x06ҥ\x19\x02\b\x05R\x06dryRun\"\xde\x01\n" +
+	"\adry_run\x18\x02 \x01(\bB\x06ҥ\x19\x02\b\x05R\x06dryRun\x12@\n" +
+	"\tconfirmed\x18\x03 \x01(\v2\x1a.warren.v1.ConfirmedRepairB\x06ҥ\x19\x02\b\x05R\tconfirmed\"\x9c\x01\n" +
+	"\x0fConfirmedRepair\x12\"\n" +
+	"\x04node\x18\x01 \x01(\tB\x0e\xbaH\x05r\x03\x18\xfd\x01ҥ\x19\x02\b\x05R\x04node\x124\n" +
+	"\x12checks_file_system\x18\x02 \x01(\bB\x06ҥ\x19\x02\b\x05R\x10checksFileSystem\x12/\n" +
+	"\x0fdifferent_bytes\x18\x03 \x01(\x03B\x06ҥ\x19\x02\b\x05R\x0edifferentBytes\"\xde\x01\n" +
 	"\x14RepairVolumeResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12,\n" +
 	"\x12checks_file_system\x18\x02 \x01(\bR\x10checksFileSystem\x12'\n" +
@@ -3508,7 +3583,7 @@ func file_warren_v1_volume_proto_rawDescGZIP() []byte {
 }
 
 var file_warren_v1_volume_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_warren_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_warren_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_warren_v1_volume_proto_goTypes = []any{
 	(VolumeOperation)(0),                // 0: warren.v1.VolumeOperation
 	(BackupConsistency)(0),              // 1: warren.v1.BackupConsistency
@@ -3551,51 +3626,52 @@ var file_warren_v1_volume_proto_goTypes = []any{
 	(*MirrorStackResponse)(nil),         // 38: warren.v1.MirrorStackResponse
 	(*PlannedMirror)(nil),               // 39: warren.v1.PlannedMirror
 	(*RepairVolumeRequest)(nil),         // 40: warren.v1.RepairVolumeRequest
-	(*RepairVolumeResponse)(nil),        // 41: warren.v1.RepairVolumeResponse
-	(*AcceptVolumeCopyRequest)(nil),     // 42: warren.v1.AcceptVolumeCopyRequest
-	(*AcceptVolumeCopyResponse)(nil),    // 43: warren.v1.AcceptVolumeCopyResponse
-	nil,                                 // 44: warren.v1.VolumeSpec.OptionsEntry
-	nil,                                 // 45: warren.v1.VolumeSpec.LabelsEntry
-	nil,                                 // 46: warren.v1.Mirror.CurrentUntilEntry
-	nil,                                 // 47: warren.v1.PruneVolumesRequest.LabelsEntry
-	nil,                                 // 48: warren.v1.PruneVolumesResponse.KeptFoldersEntry
-	nil,                                 // 49: warren.v1.MirrorStackRequest.SizesEntry
-	(*Meta)(nil),                        // 50: warren.v1.Meta
-	(*VolumeFolder)(nil),                // 51: warren.v1.VolumeFolder
-	(*MirrorRecord)(nil),                // 52: warren.v1.MirrorRecord
-	(*timestamppb.Timestamp)(nil),       // 53: google.protobuf.Timestamp
-	(*MirrorStatus)(nil),                // 54: warren.v1.MirrorStatus
-	(*MirrorCopyEntry)(nil),             // 55: warren.v1.MirrorCopyEntry
-	(*Condition)(nil),                   // 56: warren.v1.Condition
-	(*durationpb.Duration)(nil),         // 57: google.protobuf.Duration
-	(*MirrorRepair)(nil),                // 58: warren.v1.MirrorRepair
+	(*ConfirmedRepair)(nil),             // 41: warren.v1.ConfirmedRepair
+	(*RepairVolumeResponse)(nil),        // 42: warren.v1.RepairVolumeResponse
+	(*AcceptVolumeCopyRequest)(nil),     // 43: warren.v1.AcceptVolumeCopyRequest
+	(*AcceptVolumeCopyResponse)(nil),    // 44: warren.v1.AcceptVolumeCopyResponse
+	nil,                                 // 45: warren.v1.VolumeSpec.OptionsEntry
+	nil,                                 // 46: warren.v1.VolumeSpec.LabelsEntry
+	nil,                                 // 47: warren.v1.Mirror.CurrentUntilEntry
+	nil,                                 // 48: warren.v1.PruneVolumesRequest.LabelsEntry
+	nil,                                 // 49: warren.v1.PruneVolumesResponse.KeptFoldersEntry
+	nil,                                 // 50: warren.v1.MirrorStackRequest.SizesEntry
+	(*Meta)(nil),                        // 51: warren.v1.Meta
+	(*VolumeFolder)(nil),                // 52: warren.v1.VolumeFolder
+	(*MirrorRecord)(nil),                // 53: warren.v1.MirrorRecord
+	(*timestamppb.Timestamp)(nil),       // 54: google.protobuf.Timestamp
+	(*MirrorStatus)(nil),                // 55: warren.v1.MirrorStatus
+	(*MirrorCopyEntry)(nil),             // 56: warren.v1.MirrorCopyEntry
+	(*Condition)(nil),                   // 57: warren.v1.Condition
+	(*durationpb.Duration)(nil),         // 58: google.protobuf.Duration
+	(*MirrorRepair)(nil),                // 59: warren.v1.MirrorRepair
 }
 var file_warren_v1_volume_proto_depIdxs = []int32{
-	50, // 0: warren.v1.Volume.meta:type_name -> warren.v1.Meta
+	51, // 0: warren.v1.Volume.meta:type_name -> warren.v1.Meta
 	4,  // 1: warren.v1.Volume.spec:type_name -> warren.v1.VolumeSpec
-	44, // 2: warren.v1.VolumeSpec.options:type_name -> warren.v1.VolumeSpec.OptionsEntry
-	45, // 3: warren.v1.VolumeSpec.labels:type_name -> warren.v1.VolumeSpec.LabelsEntry
-	51, // 4: warren.v1.VolumeSpec.folder:type_name -> warren.v1.VolumeFolder
-	50, // 5: warren.v1.VolumeCopy.meta:type_name -> warren.v1.Meta
+	45, // 2: warren.v1.VolumeSpec.options:type_name -> warren.v1.VolumeSpec.OptionsEntry
+	46, // 3: warren.v1.VolumeSpec.labels:type_name -> warren.v1.VolumeSpec.LabelsEntry
+	52, // 4: warren.v1.VolumeSpec.folder:type_name -> warren.v1.VolumeFolder
+	51, // 5: warren.v1.VolumeCopy.meta:type_name -> warren.v1.Meta
 	8,  // 6: warren.v1.VolumeCopy.hold:type_name -> warren.v1.VolumeHold
 	4,  // 7: warren.v1.VolumeCopy.unknown:type_name -> warren.v1.VolumeSpec
-	50, // 8: warren.v1.Mirror.meta:type_name -> warren.v1.Meta
-	52, // 9: warren.v1.Mirror.record:type_name -> warren.v1.MirrorRecord
-	53, // 10: warren.v1.Mirror.degraded_since:type_name -> google.protobuf.Timestamp
-	46, // 11: warren.v1.Mirror.current_until:type_name -> warren.v1.Mirror.CurrentUntilEntry
+	51, // 8: warren.v1.Mirror.meta:type_name -> warren.v1.Meta
+	53, // 9: warren.v1.Mirror.record:type_name -> warren.v1.MirrorRecord
+	54, // 10: warren.v1.Mirror.degraded_since:type_name -> google.protobuf.Timestamp
+	47, // 11: warren.v1.Mirror.current_until:type_name -> warren.v1.Mirror.CurrentUntilEntry
 	8,  // 12: warren.v1.Mirror.hold:type_name -> warren.v1.VolumeHold
-	54, // 13: warren.v1.Mirror.status:type_name -> warren.v1.MirrorStatus
-	53, // 14: warren.v1.Mirror.peer_since:type_name -> google.protobuf.Timestamp
+	55, // 13: warren.v1.Mirror.status:type_name -> warren.v1.MirrorStatus
+	54, // 14: warren.v1.Mirror.peer_since:type_name -> google.protobuf.Timestamp
 	6,  // 15: warren.v1.MirrorEntry.mirror:type_name -> warren.v1.Mirror
-	55, // 16: warren.v1.MirrorEntry.copies:type_name -> warren.v1.MirrorCopyEntry
+	56, // 16: warren.v1.MirrorEntry.copies:type_name -> warren.v1.MirrorCopyEntry
 	0,  // 17: warren.v1.VolumeHold.operation:type_name -> warren.v1.VolumeOperation
 	3,  // 18: warren.v1.VolumeEntry.volume:type_name -> warren.v1.Volume
 	11, // 19: warren.v1.VolumeEntry.copies:type_name -> warren.v1.VolumeCopyEntry
-	56, // 20: warren.v1.VolumeEntry.condition:type_name -> warren.v1.Condition
+	57, // 20: warren.v1.VolumeEntry.condition:type_name -> warren.v1.Condition
 	10, // 21: warren.v1.VolumeEntry.last_backup:type_name -> warren.v1.VolumeBackup
 	7,  // 22: warren.v1.VolumeEntry.mirror:type_name -> warren.v1.MirrorEntry
-	53, // 23: warren.v1.VolumeEntry.stack_backup_at:type_name -> google.protobuf.Timestamp
-	53, // 24: warren.v1.VolumeBackup.at:type_name -> google.protobuf.Timestamp
+	54, // 23: warren.v1.VolumeEntry.stack_backup_at:type_name -> google.protobuf.Timestamp
+	54, // 24: warren.v1.VolumeBackup.at:type_name -> google.protobuf.Timestamp
 	5,  // 25: warren.v1.VolumeCopyEntry.copy:type_name -> warren.v1.VolumeCopy
 	4,  // 26: warren.v1.CreateVolumeRequest.spec:type_name -> warren.v1.VolumeSpec
 	3,  // 27: warren.v1.CreateVolumeResponse.volume:type_name -> warren.v1.Volume
@@ -3604,63 +3680,64 @@ var file_warren_v1_volume_proto_depIdxs = []int32{
 	3,  // 30: warren.v1.AdoptVolumeResponse.volume:type_name -> warren.v1.Volume
 	9,  // 31: warren.v1.GetVolumeResponse.entry:type_name -> warren.v1.VolumeEntry
 	3,  // 32: warren.v1.DeleteVolumeResponse.volume:type_name -> warren.v1.Volume
-	47, // 33: warren.v1.PruneVolumesRequest.labels:type_name -> warren.v1.PruneVolumesRequest.LabelsEntry
+	48, // 33: warren.v1.PruneVolumesRequest.labels:type_name -> warren.v1.PruneVolumesRequest.LabelsEntry
 	9,  // 34: warren.v1.PruneVolumesResponse.volumes:type_name -> warren.v1.VolumeEntry
-	48, // 35: warren.v1.PruneVolumesResponse.kept_folders:type_name -> warren.v1.PruneVolumesResponse.KeptFoldersEntry
+	49, // 35: warren.v1.PruneVolumesResponse.kept_folders:type_name -> warren.v1.PruneVolumesResponse.KeptFoldersEntry
 	1,  // 36: warren.v1.BackUpVolumeResponse.consistency:type_name -> warren.v1.BackupConsistency
 	27, // 37: warren.v1.RestoreVolumeRequest.start:type_name -> warren.v1.RestoreVolumeStart
 	27, // 38: warren.v1.RestoreLatestBackupRequest.start:type_name -> warren.v1.RestoreVolumeStart
 	10, // 39: warren.v1.RestoreLatestBackupResponse.backup:type_name -> warren.v1.VolumeBackup
 	28, // 40: warren.v1.RestoreLatestBackupResponse.result:type_name -> warren.v1.RestoreVolumeResponse
 	2,  // 41: warren.v1.MoveVolumeResponse.phase:type_name -> warren.v1.MovePhase
-	57, // 42: warren.v1.MoveVolumeResponse.downtime:type_name -> google.protobuf.Duration
-	53, // 43: warren.v1.MoveVolumeResponse.stopped_at:type_name -> google.protobuf.Timestamp
+	58, // 42: warren.v1.MoveVolumeResponse.downtime:type_name -> google.protobuf.Duration
+	54, // 43: warren.v1.MoveVolumeResponse.stopped_at:type_name -> google.protobuf.Timestamp
 	2,  // 44: warren.v1.MirrorVolumeResponse.phase:type_name -> warren.v1.MovePhase
-	57, // 45: warren.v1.MirrorVolumeResponse.downtime:type_name -> google.protobuf.Duration
-	53, // 46: warren.v1.MirrorVolumeResponse.stopped_at:type_name -> google.protobuf.Timestamp
-	49, // 47: warren.v1.MirrorStackRequest.sizes:type_name -> warren.v1.MirrorStackRequest.SizesEntry
+	58, // 45: warren.v1.MirrorVolumeResponse.downtime:type_name -> google.protobuf.Duration
+	54, // 46: warren.v1.MirrorVolumeResponse.stopped_at:type_name -> google.protobuf.Timestamp
+	50, // 47: warren.v1.MirrorStackRequest.sizes:type_name -> warren.v1.MirrorStackRequest.SizesEntry
 	39, // 48: warren.v1.MirrorStackResponse.volumes:type_name -> warren.v1.PlannedMirror
 	36, // 49: warren.v1.MirrorStackResponse.progress:type_name -> warren.v1.MirrorVolumeResponse
-	2,  // 50: warren.v1.RepairVolumeResponse.phase:type_name -> warren.v1.MovePhase
-	58, // 51: warren.v1.RepairVolumeResponse.result:type_name -> warren.v1.MirrorRepair
-	53, // 52: warren.v1.AcceptVolumeCopyResponse.lost_since:type_name -> google.protobuf.Timestamp
-	53, // 53: warren.v1.Mirror.CurrentUntilEntry.value:type_name -> google.protobuf.Timestamp
-	51, // 54: warren.v1.PruneVolumesResponse.KeptFoldersEntry.value:type_name -> warren.v1.VolumeFolder
-	12, // 55: warren.v1.VolumeService.CreateVolume:input_type -> warren.v1.CreateVolumeRequest
-	14, // 56: warren.v1.VolumeService.ListVolumes:input_type -> warren.v1.ListVolumesRequest
-	18, // 57: warren.v1.VolumeService.GetVolume:input_type -> warren.v1.GetVolumeRequest
-	16, // 58: warren.v1.VolumeService.AdoptVolume:input_type -> warren.v1.AdoptVolumeRequest
-	20, // 59: warren.v1.VolumeService.DeleteVolume:input_type -> warren.v1.DeleteVolumeRequest
-	22, // 60: warren.v1.VolumeService.PruneVolumes:input_type -> warren.v1.PruneVolumesRequest
-	24, // 61: warren.v1.VolumeService.BackUpVolume:input_type -> warren.v1.BackUpVolumeRequest
-	26, // 62: warren.v1.VolumeService.RestoreVolume:input_type -> warren.v1.RestoreVolumeRequest
-	29, // 63: warren.v1.VolumeService.RestoreLatestBackup:input_type -> warren.v1.RestoreLatestBackupRequest
-	31, // 64: warren.v1.VolumeService.ReadBackupFile:input_type -> warren.v1.ReadBackupFileRequest
-	33, // 65: warren.v1.VolumeService.MoveVolume:input_type -> warren.v1.MoveVolumeRequest
-	35, // 66: warren.v1.VolumeService.MirrorVolume:input_type -> warren.v1.MirrorVolumeRequest
-	37, // 67: warren.v1.VolumeService.MirrorStack:input_type -> warren.v1.MirrorStackRequest
-	40, // 68: warren.v1.VolumeService.RepairVolume:input_type -> warren.v1.RepairVolumeRequest
-	42, // 69: warren.v1.VolumeService.AcceptVolumeCopy:input_type -> warren.v1.AcceptVolumeCopyRequest
-	13, // 70: warren.v1.VolumeService.CreateVolume:output_type -> warren.v1.CreateVolumeResponse
-	15, // 71: warren.v1.VolumeService.ListVolumes:output_type -> warren.v1.ListVolumesResponse
-	19, // 72: warren.v1.VolumeService.GetVolume:output_type -> warren.v1.GetVolumeResponse
-	17, // 73: warren.v1.VolumeService.AdoptVolume:output_type -> warren.v1.AdoptVolumeResponse
-	21, // 74: warren.v1.VolumeService.DeleteVolume:output_type -> warren.v1.DeleteVolumeResponse
-	23, // 75: warren.v1.VolumeService.PruneVolumes:output_type -> warren.v1.PruneVolumesResponse
-	25, // 76: warren.v1.VolumeService.BackUpVolume:output_type -> warren.v1.BackUpVolumeResponse
-	28, // 77: warren.v1.VolumeService.RestoreVolume:output_type -> warren.v1.RestoreVolumeResponse
-	30, // 78: warren.v1.VolumeService.RestoreLatestBackup:output_type -> warren.v1.RestoreLatestBackupResponse
-	32, // 79: warren.v1.VolumeService.ReadBackupFile:output_type -> warren.v1.ReadBackupFileResponse
-	34, // 80: warren.v1.VolumeService.MoveVolume:output_type -> warren.v1.MoveVolumeResponse
-	36, // 81: warren.v1.VolumeService.MirrorVolume:output_type -> warren.v1.MirrorVolumeResponse
-	38, // 82: warren.v1.VolumeService.MirrorStack:output_type -> warren.v1.MirrorStackResponse
-	41, // 83: warren.v1.VolumeService.RepairVolume:output_type -> warren.v1.RepairVolumeResponse
-	43, // 84: warren.v1.VolumeService.AcceptVolumeCopy:output_type -> warren.v1.AcceptVolumeCopyResponse
-	70, // [70:85] is the sub-list for method output_type
-	55, // [55:70] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	41, // 50: warren.v1.RepairVolumeRequest.confirmed:type_name -> warren.v1.ConfirmedRepair
+	2,  // 51: warren.v1.RepairVolumeResponse.phase:type_name -> warren.v1.MovePhase
+	59, // 52: warren.v1.RepairVolumeResponse.result:type_name -> warren.v1.MirrorRepair
+	54, // 53: warren.v1.AcceptVolumeCopyResponse.lost_since:type_name -> google.protobuf.Timestamp
+	54, // 54: warren.v1.Mirror.CurrentUntilEntry.value:type_name -> google.protobuf.Timestamp
+	52, // 55: warren.v1.PruneVolumesResponse.KeptFoldersEntry.value:type_name -> warren.v1.VolumeFolder
+	12, // 56: warren.v1.VolumeService.CreateVolume:input_type -> warren.v1.CreateVolumeRequest
+	14, // 57: warren.v1.VolumeService.ListVolumes:input_type -> warren.v1.ListVolumesRequest
+	18, // 58: warren.v1.VolumeService.GetVolume:input_type -> warren.v1.GetVolumeRequest
+	16, // 59: warren.v1.VolumeService.AdoptVolume:input_type -> warren.v1.AdoptVolumeRequest
+	20, // 60: warren.v1.VolumeService.DeleteVolume:input_type -> warren.v1.DeleteVolumeRequest
+	22, // 61: warren.v1.VolumeService.PruneVolumes:input_type -> warren.v1.PruneVolumesRequest
+	24, // 62: warren.v1.VolumeService.BackUpVolume:input_type -> warren.v1.BackUpVolumeRequest
+	26, // 63: warren.v1.VolumeService.RestoreVolume:input_type -> warren.v1.RestoreVolumeRequest
+	29, // 64: warren.v1.VolumeService.RestoreLatestBackup:input_type -> warren.v1.RestoreLatestBackupRequest
+	31, // 65: warren.v1.VolumeService.ReadBackupFile:input_type -> warren.v1.ReadBackupFileRequest
+	33, // 66: warren.v1.VolumeService.MoveVolume:input_type -> warren.v1.MoveVolumeRequest
+	35, // 67: warren.v1.VolumeService.MirrorVolume:input_type -> warren.v1.MirrorVolumeRequest
+	37, // 68: warren.v1.VolumeService.MirrorStack:input_type -> warren.v1.MirrorStackRequest
+	40, // 69: warren.v1.VolumeService.RepairVolume:input_type -> warren.v1.RepairVolumeRequest
+	43, // 70: warren.v1.VolumeService.AcceptVolumeCopy:input_type -> warren.v1.AcceptVolumeCopyRequest
+	13, // 71: warren.v1.VolumeService.CreateVolume:output_type -> warren.v1.CreateVolumeResponse
+	15, // 72: warren.v1.VolumeService.ListVolumes:output_type -> warren.v1.ListVolumesResponse
+	19, // 73: warren.v1.VolumeService.GetVolume:output_type -> warren.v1.GetVolumeResponse
+	17, // 74: warren.v1.VolumeService.AdoptVolume:output_type -> warren.v1.AdoptVolumeResponse
+	21, // 75: warren.v1.VolumeService.DeleteVolume:output_type -> warren.v1.DeleteVolumeResponse
+	23, // 76: warren.v1.VolumeService.PruneVolumes:output_type -> warren.v1.PruneVolumesResponse
+	25, // 77: warren.v1.VolumeService.BackUpVolume:output_type -> warren.v1.BackUpVolumeResponse
+	28, // 78: warren.v1.VolumeService.RestoreVolume:output_type -> warren.v1.RestoreVolumeResponse
+	30, // 79: warren.v1.VolumeService.RestoreLatestBackup:output_type -> warren.v1.RestoreLatestBackupResponse
+	32, // 80: warren.v1.VolumeService.ReadBackupFile:output_type -> warren.v1.ReadBackupFileResponse
+	34, // 81: warren.v1.VolumeService.MoveVolume:output_type -> warren.v1.MoveVolumeResponse
+	36, // 82: warren.v1.VolumeService.MirrorVolume:output_type -> warren.v1.MirrorVolumeResponse
+	38, // 83: warren.v1.VolumeService.MirrorStack:output_type -> warren.v1.MirrorStackResponse
+	42, // 84: warren.v1.VolumeService.RepairVolume:output_type -> warren.v1.RepairVolumeResponse
+	44, // 85: warren.v1.VolumeService.AcceptVolumeCopy:output_type -> warren.v1.AcceptVolumeCopyResponse
+	71, // [71:86] is the sub-list for method output_type
+	56, // [56:71] is the sub-list for method input_type
+	56, // [56:56] is the sub-list for extension type_name
+	56, // [56:56] is the sub-list for extension extendee
+	0,  // [0:56] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_volume_proto_init() }
@@ -3682,7 +3759,7 @@ func file_warren_v1_volume_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_v1_volume_proto_rawDesc), len(file_warren_v1_volume_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   47,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cuemby/warren/internal/ctl/client"
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/command"
 	"github.com/cuemby/warren/internal/ctl/input/specflags"
@@ -50,6 +51,8 @@ func (c *StackMirror) request() (*warrenv1.MirrorStackRequest, error) {
 		switch name := flag[:max(at, 0)]; {
 		case at < 0:
 			req.SizeBytes = int64(size)
+		case name == "":
+			return nil, failure.Usagef("--size %s: write SIZE or NAME=SIZE", flag)
 		case strings.Contains(name, "/") && !strings.HasPrefix(name, "../") && !path.IsAbs(name):
 			req.Sizes["./"+path.Clean(name)] = int64(size)
 		default:
@@ -78,7 +81,7 @@ func (c *StackMirror) Run(ctx context.Context, s *command.Session) error {
 		s.Err.Printf("Nothing has changed.")
 		return nil
 	case !c.Force:
-		if err := confirm(ctx, s, "Mirror "+texts.Plural(len(volumes), "volume")+"?", "--force"); err != nil {
+		if err := s.Confirm(ctx, "Mirror "+texts.Plural(len(volumes), "volume")+"?", "--force"); err != nil {
 			return err
 		}
 	}
@@ -91,8 +94,9 @@ func (c *StackMirror) Run(ctx context.Context, s *command.Session) error {
 	}
 	_, last, err := c.call(ctx, s, req)
 	if err != nil {
-		if ctx.Err() != nil {
-			s.Err.Printf("The conversion is cancelled, unless it was already complete: `warrenctl volume ls` shows each volume's type.")
+		if ctx.Err() != nil || client.Transient(err) {
+			s.Err.Printf("The conversion has ended early. No data is lost, and stopped tasks start again. " +
+				"Some volumes may be mirrored already; the same command converts the others.")
 		}
 		return err
 	}
@@ -170,7 +174,7 @@ func pauseOf(last *warrenv1.MirrorVolumeResponse) string {
 func showConversion(shown *copyProgress, msg *warrenv1.MirrorVolumeResponse) {
 	preparing := ""
 	if msg.GetTotalBytes() == 0 {
-		preparing = "creating the two copies"
+		preparing = "creating the copies"
 	}
 	shown.update(msg, preparing, "starting the tasks")
 }

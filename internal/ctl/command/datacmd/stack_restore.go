@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -74,7 +73,7 @@ func (f *RestoreFlags) Restore(
 		undo += " --data-only"
 	}
 	if plan.GetReplaces() && !f.Yes {
-		if err := confirm(ctx, s, "Restore "+what+"?", "--yes"); err != nil {
+		if err := s.Confirm(ctx, "Restore "+what+"?", "--yes"); err != nil {
 			return nil, err
 		}
 	}
@@ -163,16 +162,4 @@ func callRestore(
 		}
 		shown.update(msg.GetProgress())
 	}
-}
-
-// confirm returns an error unless the user agrees. `flag` is the flag that skips the question.
-func confirm(ctx context.Context, s *command.Session, question, flag string) error {
-	if s.InputTerminal() == nil {
-		return failure.Usagef("there is no terminal for the confirmation: give %s", flag)
-	}
-	got, err := s.Ask(ctx, question+" [y/N]")
-	if word := strings.ToLower(got); err == nil && word != "y" && word != "yes" {
-		return errors.New("nothing was changed")
-	}
-	return err
 }

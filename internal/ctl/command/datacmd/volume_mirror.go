@@ -188,7 +188,7 @@ func (c *VolumeAccept) Run(ctx context.Context, s *command.Session) error {
 		s.Err.Printf("Nothing has changed.")
 		return nil
 	case !c.Force:
-		if err := confirm(ctx, s, "Accept this copy?", "--force"); err != nil {
+		if err := s.Confirm(ctx, "Accept this copy?", "--force"); err != nil {
 			return err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/cuemby/warren/internal/ctl/client"
 	"github.com/cuemby/warren/internal/ctl/command"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/view"
@@ -31,7 +32,7 @@ func (VolumeRepair) Help() string {
 
 // Run runs the command.
 func (c *VolumeRepair) Run(ctx context.Context, s *command.Session) error {
-	plan, err := c.call(ctx, s, true)
+	plan, err := c.call(ctx, s, nil)
 	if err != nil {
 		return err
 	}
@@ -46,15 +47,18 @@ func (c *VolumeRepair) Run(ctx context.Context, s *command.Session) error {
 		s.Err.Printf("Nothing has changed.")
 		return nil
 	case !c.Force:
-		if err := confirm(ctx, s, "Repair the volume?", "--force"); err != nil {
+		if err := s.Confirm(ctx, "Repair the volume?", "--force"); err != nil {
 			return err
 		}
 	}
 	users := usersOf(ctx, s, c.Volume)
-	last, err := c.call(ctx, s, false)
+	last, err := c.call(ctx, s, &warrenv1.ConfirmedRepair{
+		Node: plan.GetNode(), ChecksFileSystem: plan.GetChecksFileSystem(), DifferentBytes: plan.GetDifferentBytes(),
+	})
 	if err != nil {
-		if ctx.Err() != nil {
-			s.Err.Printf("If e2fsck has started, it continues, and the tasks start afterwards.")
+		if ctx.Err() != nil || client.Transient(err) {
+			s.Err.Printf("If e2fsck has started, it continues, and the tasks start afterwards. "+
+				"Before you try again, look for its result with `journalctl -u warren-mirror` on %s.", plan.GetNode())
 		}
 		return err
 	}
@@ -73,9 +77,13 @@ func (c *VolumeRepair) Run(ctx context.Context, s *command.Session) error {
 	return awaitUsers(ctx, s, look, users, "the volume is repaired")
 }
 
-// call sends the request, and shows its progress. It returns the last message.
-func (c *VolumeRepair) call(ctx context.Context, s *command.Session, dryRun bool) (last *warrenv1.RepairVolumeResponse, err error) {
-	stream, err := s.Volumes.RepairVolume(ctx, &warrenv1.RepairVolumeRequest{Name: c.Volume, DryRun: dryRun})
+// call sends the request, and shows its progress. It returns the last message. Without a confirmed
+// plan, the request is a dry run.
+func (c *VolumeRepair) call(
+	ctx context.Context, s *command.Session, confirmed *warrenv1.ConfirmedRepair,
+) (last *warrenv1.RepairVolumeResponse, err error) {
+	dryRun := confirmed == nil
+	stream, err := s.Volumes.RepairVolume(ctx, &warrenv1.RepairVolumeRequest{Name: c.Volume, DryRun: dryRun, Confirmed: confirmed})
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +112,7 @@ func (c *VolumeRepair) showResult(s *command.Session, last *warrenv1.RepairVolum
 		return nil
 	}
 	if !result.GetCorrected() && result.GetError() == "" {
-		return s.Print("e2fsck has found no errors.")
+		return s.Print("e2fsck has found no errors, and has marked the file system as clean.")
 	}
 	for line := range strings.Lines(result.GetOutput()) {
 		if line = strings.TrimSpace(line); line != "" {

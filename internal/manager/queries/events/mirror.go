@@ -29,6 +29,9 @@ func (w *recorder) mirror(before, m *warrenv1.Mirror, removed bool) {
 	case removed && is.Deleted && is.Formatted:
 		add("data-deleted", is.Writer.Node, "was deleted from node %s, and has no other copy left")
 		return
+	case !removed && is.Deleted && !was.Deleted && !is.Formatted && is.Import != "":
+		add("updated", is.Writer.Node, "stays a plain volume on node %s, because its conversion has ended early")
+		return
 	case removed || is.Deleted:
 		return
 	case is.Recovery != "":
@@ -54,6 +57,12 @@ func (w *recorder) mirror(before, m *warrenv1.Mirror, removed bool) {
 	}
 	if m.GetStatus().GetFileSystemErrors() && !before.GetStatus().GetFileSystemErrors() {
 		add("damaged", is.Writer.Node, "has errors in its file system on node %s")
+	}
+	if hold := m.GetHold(); hold.GetOperation() == warrenv1.VolumeOperation_VOLUME_OPERATION_REPAIR && hold.GetId() != before.GetHold().GetId() {
+		add("updated", is.Writer.Node, "stops its tasks, to run e2fsck on node %s")
+	}
+	if before.GetStatus().GetFileSystemErrors() && !m.GetStatus().GetFileSystemErrors() {
+		add("updated", is.Writer.Node, "no longer reports errors in its file system on node %s")
 	}
 	if m.GetStatus().GetCopiesDiffer() && !before.GetStatus().GetCopiesDiffer() {
 		add("differs", is.Peer.Node, "has other data on node %s than its writer")

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cuemby/warren/internal/manager/rules/condition"
 	"github.com/cuemby/warren/internal/manager/rules/mirroring"
 	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
@@ -103,6 +104,11 @@ func (c *check) mirrorNotices() (notices []string) {
 		}
 		if m.GetStatus().GetState() == warrenv1.MirrorState_MIRROR_STATE_WAITING {
 			waiting = append(waiting, name)
+		}
+		if status := m.GetStatus(); status.GetFileSystemErrors() || status.GetCopiesDiffer() {
+			notices = append(notices, "mirrored volume "+name+" is damaged: see `warrenctl why volume "+name+"`")
+		} else if status.GetAlmostFull() {
+			notices = append(notices, "mirrored volume "+name+" is almost full: "+condition.GrowthRemedy(m))
 		}
 		switch {
 		case stackdata.VolumeBackup(c.Snapshot, name, nil).VolumeBackup != nil:

@@ -23,6 +23,9 @@ func (h *Handler) RepairVolume(ctx context.Context, req *warrenv1.RepairVolumeRe
 	if err != nil {
 		return err
 	}
+	if exceeds(res, req.GetConfirmed()) {
+		return refusal.NotPossible("volume %s has changed since the plan, so nothing was repaired: run the command again", req.GetName())
+	}
 	if err := stream.Send(res); err != nil || req.GetDryRun() {
 		return err
 	}
@@ -41,6 +44,13 @@ func (h *Handler) RepairVolume(ctx context.Context, req *warrenv1.RepairVolumeRe
 		}
 	}
 	return send(warrenv1.MovePhase_MOVE_PHASE_DONE)
+}
+
+// exceeds reports whether a plan does something that the user has not confirmed.
+func exceeds(plan *warrenv1.RepairVolumeResponse, confirmed *warrenv1.ConfirmedRepair) bool {
+	stops := plan.GetChecksFileSystem() && !confirmed.GetChecksFileSystem()
+	overwrites := plan.GetDifferentBytes() > 0 && confirmed.GetDifferentBytes() == 0
+	return confirmed != nil && (stops || overwrites || plan.GetNode() != confirmed.GetNode())
 }
 
 // planRepair returns the writer of a volume and the plan, or why the volume cannot be repaired now.
