@@ -29,12 +29,12 @@ if [ -n "$said" ]; then
 	exit 1
 fi
 # The limits are ten times the exposure levels that systemd prints.
-for limit in warren-manager=20 warren-agent=55 warren-wireguard=25 warren-ingress=15 warren-mirror=56; do
+for limit in warren-manager=20 warren-agent=55 warren-wireguard=25 warren-ingress=15 warren-mirror=56 warren-git-fetch@=20 warren-git-deploy@=25; do
 	if ! systemd-analyze security --offline=true --threshold="${limit#*=}" "systemd/${limit%=*}.service" >"$work/security"; then
 		cat "$work/security" >&2
 		exit 1
 	fi
-	sed -n "s/→ Overall exposure level for \([a-z-]*\).service: \([0-9.]*\).*/\1: exposure \2/p" "$work/security"
+	sed -n "s/→ Overall exposure level for \([a-z-]*\)[^ ]*.service: \([0-9.]*\).*/\1: exposure \2/p" "$work/security"
 done
 echo "maintainer scripts"
 for deb in "$packages"/*.deb; do

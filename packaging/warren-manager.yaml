@@ -17,13 +17,17 @@ description: |
   The managers store the replicated state of the cluster, serve its API and
   decide where containers run. Containers run on machines with the package
   warren-agent.
-recommends: [warrenctl]
+recommends: [warrenctl, git]
 umask: 0o022
 contents:
   - {src: "${BIN}/warren-manager", dst: /usr/bin/warren-manager, expand: true, file_info: {mode: 0755}}
   - {src: "${BIN}/warren-restic", dst: /usr/libexec/warren-manager/restic, expand: true, file_info: {mode: 0755}}
   - {src: "${WORK}/manager.yaml", dst: /etc/warren/manager.yaml, expand: true, type: config|noreplace, file_info: {mode: 0644}}
   - {src: systemd/warren-manager.service, dst: /usr/lib/systemd/system/warren-manager.service, file_info: {mode: 0644}}
+  - {src: systemd/warren-git-fetch.socket, dst: /usr/lib/systemd/system/warren-git-fetch.socket, file_info: {mode: 0644}}
+  - {src: systemd/warren-git-fetch@.service, dst: /usr/lib/systemd/system/warren-git-fetch@.service, file_info: {mode: 0644}}
+  - {src: systemd/warren-git-deploy.socket, dst: /usr/lib/systemd/system/warren-git-deploy.socket, file_info: {mode: 0644}}
+  - {src: systemd/warren-git-deploy@.service, dst: /usr/lib/systemd/system/warren-git-deploy@.service, file_info: {mode: 0644}}
   - {src: systemd/warren-manager.sysusers, dst: /usr/lib/sysusers.d/warren-manager.conf, file_info: {mode: 0644}}
   - {src: systemd/warren-manager.tmpfiles, dst: /usr/lib/tmpfiles.d/warren-manager.conf, file_info: {mode: 0644}}
   - {src: "${WORK}/man8/warren-manager.8.gz", dst: /usr/share/man/man8/warren-manager.8.gz, expand: true, packager: deb, file_info: {mode: 0644}}

@@ -72,7 +72,7 @@ var guide = &help.Guide{
 
 var topics = map[string]string{
 	"stack": "stacks", "stack import": "from-swarm", "stack quota": "users", "stack rollback": "updates",
-	"stack backup": "backups", "stack restore": "backups", "stack copy": "copies",
+	"stack backup": "backups", "stack restore": "backups", "stack copy": "copies", "stack follow": "git", "stack encrypt": "git",
 	"service": "services", "service logs": "containers", "service exec": "containers",
 	"service update": "updates", "service rollback": "updates", "service history": "updates",
 	"service diff": "updates", "service pause": "updates", "service resume": "updates",
@@ -116,6 +116,7 @@ var usualFlags = map[string]string{
 	"stack deploy": "compose-file env-file profile build with-registry-auth dry-run prune atomic folder output " +
 		"detach quiet timeout",
 	"stack backup":   "schedule to passphrase-file s3-endpoint s3-credentials-file max-pause keep-within rehearse dry-run",
+	"stack follow":   "branch path compose-file prune token-file now approve pause resume stop dry-run yes",
 	"stack copy":     "at no-data replace expires route outbound dry-run",
 	"stack restore":  "at backup data-only dry-run yes node from passphrase-file s3-endpoint s3-credentials-file",
 	"volume restore": "at backup path output latest replace stop node passphrase-file",

@@ -103,6 +103,7 @@ type cli struct {
 	Version    lookcmd.Version    `cmd:"" help:"Show the versions of warrenctl and of all managers and agents."`
 	Help       help.Command       `cmd:"" manager:"none" help:"Read or search the manual, or show the help of a command."`
 	Completion command.Completion `cmd:"" manager:"none" help:"Print a shell completion script."`
+	GitUnit    deploycmd.GitUnit  `cmd:"" name:"__git" hidden:"" passthrough:"" manager:"none"`
 	Complete   command.Complete   `cmd:"" name:"__complete" hidden:"" passthrough:"" manager:"optional"`
 }
 

@@ -169,6 +169,8 @@ func (m *Manager) newHandler() (handler http.Handler, err error) {
 		options.Tracer = m.traces
 	}
 	m.copies = api.NewCopies(options)
+	m.git = api.NewGit(options)
+	options.Git = m.git
 	m.backupSets.RemoveTemporaries()
 	return api.New(options)
 }

@@ -38,7 +38,7 @@ func (m *Manager) leaderWork(since time.Time) []leadership.Work {
 	work := []leadership.Work{m.dispatcher.Run, backUp, m.newAlerts().Run, images.Run, m.comparisons.Run, m.membership.TrackReachable}
 	work = append(work, m.membership.RecordElection, m.membership.LeaveFullDisk, m.membership.PassLeadership, m.backupSets.Run)
 	restores := restoreops.Finisher{Write: requests.Writer{Store: m.store, Proposer: m.proposer("restores")}, Exchange: m.exchange}
-	work = append(work, restores.Work(), m.copies.RemoveExpired, m.routes.Run, m.history.RecordConditions)
+	work = append(work, restores.Work(), m.copies.RemoveExpired, m.routes.Run, m.history.RecordConditions, m.git.Run)
 	needs := loops.Dependencies{
 		NewID: id.New, LeadingSince: since, Build: admission.ThisBuild(), InUse: m.exchange.InUse,
 		Mirrors: m.dispatcher.MirrorReports(),

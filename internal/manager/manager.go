@@ -27,6 +27,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/loops/format"
 	"github.com/cuemby/warren/internal/manager/queries/events"
 	"github.com/cuemby/warren/internal/manager/requests/copyops"
+	"github.com/cuemby/warren/internal/manager/requests/gitops"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/consensus"
 	"github.com/cuemby/warren/internal/manager/telemetry/metrics"
@@ -78,6 +79,7 @@ type Manager struct {
 	backupSets   *sets.Store
 	stackBackups *stacks.Runner
 	copies       *copyops.Handler
+	git          *gitops.Handler
 	newerImages  *newerimages.Checker
 	routes       *routehealth.Worker
 	comparisons  *requestcheck.Worker

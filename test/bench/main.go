@@ -92,6 +92,7 @@ var benchmarks = []benchmark{
 	{"history_fleet", measureFleetHistory},
 	{"stack_copy_postgres", onBackupLab("copy", measureStackCopy)},
 	{"stack_copy_remains", onBackupLab("copy", measureCopyRemains)},
+	{"git", onBackupLab("", measureGit)},
 	{"mirror_goals", onGuests(measureMirror)},
 	{"mirror_takeovers", onGuests(measureTakeovers)},
 	{"swarm_leader_loss", measureSwarmLeaderLoss},

@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
@@ -155,7 +156,8 @@ func JoinManager(ctx context.Context, m, manager *machine.Machine) error {
 
 // StartManager starts the manager on a machine. It returns when the manager accepts API calls.
 func StartManager(ctx context.Context, m *machine.Machine) error {
-	if err := install(ctx, m, ManagerUnit, "warren-manager.service"); err != nil {
+	units, _ := fs.Glob(systemd.Files, "warren-git-*") // the pattern is valid
+	if err := install(ctx, m, ManagerUnit, append(units, "warren-manager.service")...); err != nil {
 		return err
 	}
 	return m.StartInstalled(ctx, ManagerUnit, ManagerCommand())

@@ -43,6 +43,7 @@ var actions = []action{
 	{"deploy-folders", placement, nodes, deployFolders},
 	{"backup", placement, nil, backUp},
 	{"stack-backup", placement, nil, backUpStack},
+	{"git-push", placement, nil, pushCommit},
 
 	{"reboot", machines, nodes, inject(reboot)},
 	{"power-cut", machines, nodes, inject(powerCut)},

@@ -82,7 +82,7 @@ func (d *drill) setUp(ctx context.Context) error {
 			"volume", "backup", dbVolume, "--schedule", "@every 2m", "--to", "/var/lib/warren/backups", "--keep", "2",
 			"--passphrase-file", "phrase",
 		})
-	if err := errors.Join(err, d.prepareStackBackups(ctx)); err != nil {
+	if err := errors.Join(err, d.prepareStackBackups(ctx), d.followRepository(ctx)); err != nil {
 		return err
 	}
 	return cluster.Await(ctx, "the route", func(ctx context.Context) error {

@@ -118,6 +118,8 @@ import (
 //	                       save a picture of the page to a file in $PICTURES, if this variable is set
 //	acme M                 boot a machine that runs a CA for tests (Pebble); $ACME becomes the URL of
 //	                       its ACME directory. The CA finds host names only in its /etc/hosts
+//	git M                  make a booted machine a Git server (test/cluster/gitserver.sh); $SSH and $HTTPS
+//	                       become its URLs, and $HOSTKEY the fingerprint of its key
 //	provider               run an identity provider, whose URL becomes $PROVIDER; it signs in anna,
 //	                       who belongs to the group ops
 //	checkout [--next] M... make /root on the machines look like Warren's repository after
@@ -127,6 +129,7 @@ var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"join":      tell(joinCluster),
 	"btrfs":     tell(joinOnBtrfs),
 	"s3":        tell(useS3),
+	"git":       startGit,
 	"remember":  remember,
 	"managers":  tell(startManagers),
 	"leader":    findLeader,

@@ -44,7 +44,7 @@ echo "building the test machines' root file system (a minute, once): $root"
 base=systemd,systemd-sysv,dbus,udev,kmod,procps,ca-certificates,usr-is-merged
 network=iproute2,iptables,nftables,iputils-ping,wireguard-tools,conntrack,curl,openssh-server,openssh-client
 runtime=containerd,runc
-access=sudo,python3,python3-apt # as on machines of cloud providers, for warrenctl and Ansible
+access=sudo,python3,python3-apt,git # as on machines of cloud providers, for warrenctl and Ansible
 # mmdebstrap takes half the processor time of debootstrap. Without the hook and usr-is-merged, a
 # package with Perl would merge /bin into /usr/bin.
 if ! mmdebstrap --mode=root --variant=minbase --include="$base,$network,$runtime,$access" --format=directory \

@@ -44,9 +44,10 @@ func (m *Machine) StartUnit(ctx context.Context, unit Unit) error {
 func (m *Machine) InstallUnit(ctx context.Context, name, file string) error {
 	define := m.Command(ctx, "sh", "-ec", `
 		cat >/etc/systemd/system/"$1"
+		grep -q ^WantedBy= /etc/systemd/system/"$1" || exit 0
 		case "$1" in *.socket) systemctl enable --quiet "$1"; systemctl start "$1" ;; esac
 		`, "sh", name)
-	define.Stdin = strings.NewReader(strings.ReplaceAll(file, "/usr/bin/warren-", "/usr/local/bin/warren-"))
+	define.Stdin = strings.NewReader(strings.ReplaceAll(file, "/usr/bin/warren", "/usr/local/bin/warren"))
 	if output, err := define.CombinedOutput(); err != nil {
 		return fmt.Errorf("install %s on %s: %w: %s", name, m.name, err, strings.TrimSpace(string(output)))
 	}

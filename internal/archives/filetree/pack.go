@@ -39,7 +39,7 @@ func (d digester) entry(h *tar.Header) {
 	fmt.Fprintf(d, "%c %o %d %d %d %s\x00%s\x00", h.Typeflag, h.Mode, h.Uid, h.Gid, h.Size, h.Name, h.Linkname)
 }
 
-func (t *Tree) withoutOwners() bool { return t.owners && !hasOwners }
+func (t *Tree) withoutOwners() bool { return t.owners && (!hasOwners || t.disowned) }
 
 // Hash reads the files, and returns the digest that identifies them.
 func (t *Tree) Hash(ctx context.Context) ([]byte, error) {

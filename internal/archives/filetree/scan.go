@@ -32,6 +32,7 @@ type Tree struct {
 	Progress io.Writer
 
 	owners      bool
+	disowned    bool // see Disown
 	mountPoints []string
 	entries     []entry
 	// special are the sockets, pipes and devices, which are left out.
@@ -200,6 +201,15 @@ func (t *Tree) describe(name string, info fs.FileInfo) entry {
 		e.uid, e.gid = ownerOf(info)
 	}
 	return e
+}
+
+// Disown treats the files like those of a computer without owners. Call it before Hash, for files
+// that belong to a temporary user.
+func (t *Tree) Disown() {
+	t.disowned = true
+	for i := range t.entries {
+		t.entries[i].uid, t.entries[i].gid = 0, 0
+	}
 }
 
 // hasOwners is set if the ids of this computer's users mean the same in containers. Docker Desktop

@@ -49,6 +49,8 @@ const (
 type Options struct {
 	// Socket is the path of a manager's unix socket. It is used only if Addrs is empty.
 	Socket string
+	// Conn, if set, is an open connection that replaces Socket.
+	Conn net.Conn
 	// Addrs are the addresses (HOST:PORT) of managers of one cluster. The first one is contacted
 	// first.
 	Addrs []string
@@ -76,6 +78,7 @@ type Client struct {
 	Cluster   warrenv1connect.ClusterServiceClient
 	Services  warrenv1connect.ServiceServiceClient
 	Stacks    warrenv1connect.StackServiceClient
+	Git       warrenv1connect.GitServiceClient
 	Tasks     warrenv1connect.TaskServiceClient
 	Nodes     warrenv1connect.NodeServiceClient
 	Networks  warrenv1connect.NetworkServiceClient
@@ -143,6 +146,7 @@ func New(o Options) (*Client, error) {
 		Cluster:   formats.cluster,
 		Services:  warrenv1connect.NewServiceServiceClient(api),
 		Stacks:    warrenv1connect.NewStackServiceClient(api),
+		Git:       warrenv1connect.NewGitServiceClient(api),
 		Tasks:     warrenv1connect.NewTaskServiceClient(api),
 		Nodes:     warrenv1connect.NewNodeServiceClient(api),
 		Networks:  warrenv1connect.NewNetworkServiceClient(api),

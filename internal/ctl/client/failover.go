@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptrace"
 	"strings"
@@ -73,6 +74,10 @@ func newFailover(o Options) (*failover, error) {
 		f.scheme, f.addrs = "http", []string{"manager"} // the dialer uses the socket for this name
 		transport := newTransport(patient)
 		transport.Protocols.SetUnencryptedHTTP2(true)
+		if o.Conn != nil {
+			transport.HTTP2 = nil // without pings: the leader answers only when it has fetched the commit
+			transport.DialContext = func(context.Context, string, string) (net.Conn, error) { return o.Conn, nil }
+		}
 		// Downloads use HTTP/1.1, because HTTP/2 would copy the data three more times, and pass it
 		// between more goroutines. They do not need the pings of HTTP/2, which detect a lost
 		// network, because a unix socket uses no network.

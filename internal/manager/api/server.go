@@ -38,6 +38,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/requests/backupops"
 	"github.com/cuemby/warren/internal/manager/requests/clusterops"
 	"github.com/cuemby/warren/internal/manager/requests/copyops"
+	"github.com/cuemby/warren/internal/manager/requests/gitops"
 	"github.com/cuemby/warren/internal/manager/requests/imageops"
 	"github.com/cuemby/warren/internal/manager/requests/networkops"
 	"github.com/cuemby/warren/internal/manager/requests/nodeops"
@@ -126,6 +127,8 @@ type Options struct {
 	// The function ImageCauses, which may be nil, explains what is wrong with the copies of a service's
 	// image.
 	ImageCauses func(s state.Snapshot, service *warrenv1.Service, now time.Time) []*warrenv1.Cause
+	// Git, which may be nil, is the handler that the leader also uses to follow repositories.
+	Git *gitops.Handler
 	// History may be nil.
 	History *history.History
 	// Routes, which may be nil, knows the tasks that overload nodes.
@@ -145,6 +148,9 @@ func New(o Options) (http.Handler, error) {
 	validator, err := newValidator()
 	if err != nil {
 		return nil, err
+	}
+	if o.Git == nil {
+		o.Git = NewGit(o)
 	}
 	rules := access.NewRules()
 	permission := permission{rules, o.Store}
@@ -194,7 +200,10 @@ func New(o Options) (http.Handler, error) {
 		kept: o.KeptOutput, images: o.ImageCauses, load: o.Routes,
 	})
 
-	answer := through(answers, serve(server))
+	calls := serve(server)
+	answer := through(answers, calls)
+	// The calls for a commit are never forwarded: a new leader fetches the commit again.
+	o.Git.API = through([]step{serveRegistry(o), onlyDeployerCalls(rules), auditLog.Handler}, calls)
 	// The dashboard has an entrance of its own, because people can sign in there. Its calls then
 	// pass the same steps as all others.
 	page := dashboard.New(dashboard.Options{Store: o.Store, Authority: o.Authority, API: answer, Record: auditLog.SignIn, Logger: o.Logger})
@@ -329,6 +338,7 @@ func register(o Options, server *connect.Server, explain *explainService) {
 	})
 	warrenv1connect.RegisterServiceServiceHandler(server, &serviceops.Handler{Store: o.Store, Write: write, Authority: o.Authority})
 	warrenv1connect.RegisterStackServiceHandler(server, deploys)
+	warrenv1connect.RegisterGitServiceHandler(server, o.Git)
 	warrenv1connect.RegisterBackupServiceHandler(server, &backupops.Handler{
 		Store: o.Store, Write: write, Authority: o.Authority, Exchange: o.Exchange, Sets: o.BackupSets, Runner: o.StackBackups,
 		Restores: copies.Restores, Copies: copies,

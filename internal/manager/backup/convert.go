@@ -83,6 +83,9 @@ func (c conversion) convertSnapshot(w io.Writer, from io.Reader) error {
 			recoverMirror(o.Mirror)
 		case *statev1.Object_Stack:
 			forgetRestore(o.Stack)
+			if f := o.Stack.GetFollow(); f != nil { // the migration of a newer commit may have run already
+				f.Paused = true
+			}
 		case *statev1.Object_Schedule:
 			c.pauseSchedule(o.Schedule)
 		}

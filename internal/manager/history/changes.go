@@ -113,6 +113,7 @@ func (h *History) recordDeploy(s state.Snapshot, before, d *warrenv1.StackDeploy
 		if e.By = d.GetBy(); d.GetRollbackOf() != 0 {
 			e.Text = fmt.Sprintf("rollback of %s to deploy %d, as deploy %d", d.GetStack(), d.GetRollbackOf(), d.GetNumber())
 		}
+		e.Text += texts.WithPrefix(", commit ", specs.DescribeCommit(d.GetCommit()))
 		previous := s.StackDeploy(d.GetStack(), d.GetNumber()-1)
 		summary := describe(e, stackops.WithFileSizes(s, h.Secret, previous.GetSpec()), stackops.WithFileSizes(s, h.Secret, d.GetSpec()))
 		e.Text += texts.WithPrefix(": ", summary)

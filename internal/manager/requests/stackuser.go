@@ -97,6 +97,7 @@ func (u StackUser) CheckRequest(s state.Snapshot, message any) error {
 	case *warrenv1.WatchStackRequest:
 		return u.checkStack(r.GetName())
 	case *warrenv1.DryRunStackBackupRequest, *warrenv1.BackUpStackRequest, *warrenv1.ListStackBackupsRequest,
+		*warrenv1.SyncStackRequest, *warrenv1.PauseFollowingRequest, *warrenv1.GetStackKeysRequest,
 		*warrenv1.RestoreStackRequest, *warrenv1.CopyFromBackupRequest, *warrenv1.CopyStackRequest: // CheckBackupSource refuses other sources
 		return u.checkStack(r.(interface{ GetStack() string }).GetStack())
 	case *warrenv1.UploadStackValueRequest:

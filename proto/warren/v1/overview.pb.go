@@ -271,6 +271,7 @@ type StackSummary struct {
 	LastBackupAt  *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last_backup_at,json=lastBackupAt,proto3" json:"last_backup_at,omitempty"`
 	LastRehearsal *ScheduleRun           `protobuf:"bytes,6,opt,name=last_rehearsal,json=lastRehearsal,proto3" json:"last_rehearsal,omitempty"`
 	Copy          *StackCopy             `protobuf:"bytes,7,opt,name=copy,proto3" json:"copy,omitempty"`
+	Git           *GitStatus             `protobuf:"bytes,8,opt,name=git,proto3" json:"git,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -350,6 +351,13 @@ func (x *StackSummary) GetLastRehearsal() *ScheduleRun {
 func (x *StackSummary) GetCopy() *StackCopy {
 	if x != nil {
 		return x.Copy
+	}
+	return nil
+}
+
+func (x *StackSummary) GetGit() *GitStatus {
+	if x != nil {
+		return x.Git
 	}
 	return nil
 }
@@ -965,7 +973,7 @@ var File_warren_v1_overview_proto protoreflect.FileDescriptor
 
 const file_warren_v1_overview_proto_rawDesc = "" +
 	"\n" +
-	"\x18warren/v1/overview.proto\x12\twarren.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/address.proto\x1a\x17warren/v1/cluster.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/copy.proto\x1a\x16warren/v1/health.proto\x1a\x13warren/v1/job.proto\x1a\x16warren/v1/mirror.proto\x1a\x14warren/v1/node.proto\x1a\x18warren/v1/schedule.proto\x1a\x17warren/v1/service.proto\x1a\x14warren/v1/task.proto\"\x16\n" +
+	"\x18warren/v1/overview.proto\x12\twarren.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x17warren/v1/address.proto\x1a\x17warren/v1/cluster.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/copy.proto\x1a\x13warren/v1/git.proto\x1a\x16warren/v1/health.proto\x1a\x13warren/v1/job.proto\x1a\x16warren/v1/mirror.proto\x1a\x14warren/v1/node.proto\x1a\x18warren/v1/schedule.proto\x1a\x17warren/v1/service.proto\x1a\x14warren/v1/task.proto\"\x16\n" +
 	"\x14WatchOverviewRequest\"\xb0\x04\n" +
 	"\x15WatchOverviewResponse\x12\x14\n" +
 	"\x05reset\x18\x01 \x01(\bR\x05reset\x12\x12\n" +
@@ -981,7 +989,7 @@ const file_warren_v1_overview_proto_rawDesc = "" +
 	" \x03(\v2\x17.warren.v1.StackSummaryR\x06stacks\x122\n" +
 	"\avolumes\x18\v \x03(\v2\x18.warren.v1.VolumeSummaryR\avolumes\x125\n" +
 	"\bmanagers\x18\f \x03(\v2\x19.warren.v1.ManagerSummaryR\bmanagers\x127\n" +
-	"\taddresses\x18\r \x03(\v2\x19.warren.v1.AddressSummaryR\taddresses\"\xa9\x02\n" +
+	"\taddresses\x18\r \x03(\v2\x19.warren.v1.AddressSummaryR\taddresses\"\xd1\x02\n" +
 	"\fStackSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -989,7 +997,8 @@ const file_warren_v1_overview_proto_rawDesc = "" +
 	"\tcondition\x18\x04 \x01(\v2\x14.warren.v1.ConditionR\tcondition\x12@\n" +
 	"\x0elast_backup_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\flastBackupAt\x12=\n" +
 	"\x0elast_rehearsal\x18\x06 \x01(\v2\x16.warren.v1.ScheduleRunR\rlastRehearsal\x12(\n" +
-	"\x04copy\x18\a \x01(\v2\x14.warren.v1.StackCopyR\x04copy\"\xb2\x01\n" +
+	"\x04copy\x18\a \x01(\v2\x14.warren.v1.StackCopyR\x04copy\x12&\n" +
+	"\x03git\x18\b \x01(\v2\x14.warren.v1.GitStatusR\x03git\"\xb2\x01\n" +
 	"\rVolumeSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
@@ -1086,16 +1095,17 @@ var file_warren_v1_overview_proto_goTypes = []any{
 	(*Condition)(nil),             // 12: warren.v1.Condition
 	(*ScheduleRun)(nil),           // 13: warren.v1.ScheduleRun
 	(*StackCopy)(nil),             // 14: warren.v1.StackCopy
-	(MirrorState)(0),              // 15: warren.v1.MirrorState
-	(*Manager)(nil),               // 16: warren.v1.Manager
-	(*AddressEntry)(nil),          // 17: warren.v1.AddressEntry
-	(NodeState)(0),                // 18: warren.v1.NodeState
-	(NodeAvailability)(0),         // 19: warren.v1.NodeAvailability
-	(*ServiceProgress)(nil),       // 20: warren.v1.ServiceProgress
-	(RolloutState)(0),             // 21: warren.v1.RolloutState
-	(JobState)(0),                 // 22: warren.v1.JobState
-	(TaskState)(0),                // 23: warren.v1.TaskState
-	(HealthState)(0),              // 24: warren.v1.HealthState
+	(*GitStatus)(nil),             // 15: warren.v1.GitStatus
+	(MirrorState)(0),              // 16: warren.v1.MirrorState
+	(*Manager)(nil),               // 17: warren.v1.Manager
+	(*AddressEntry)(nil),          // 18: warren.v1.AddressEntry
+	(NodeState)(0),                // 19: warren.v1.NodeState
+	(NodeAvailability)(0),         // 20: warren.v1.NodeAvailability
+	(*ServiceProgress)(nil),       // 21: warren.v1.ServiceProgress
+	(RolloutState)(0),             // 22: warren.v1.RolloutState
+	(JobState)(0),                 // 23: warren.v1.JobState
+	(TaskState)(0),                // 24: warren.v1.TaskState
+	(HealthState)(0),              // 25: warren.v1.HealthState
 }
 var file_warren_v1_overview_proto_depIdxs = []int32{
 	10, // 0: warren.v1.WatchOverviewResponse.now:type_name -> google.protobuf.Timestamp
@@ -1111,29 +1121,30 @@ var file_warren_v1_overview_proto_depIdxs = []int32{
 	10, // 10: warren.v1.StackSummary.last_backup_at:type_name -> google.protobuf.Timestamp
 	13, // 11: warren.v1.StackSummary.last_rehearsal:type_name -> warren.v1.ScheduleRun
 	14, // 12: warren.v1.StackSummary.copy:type_name -> warren.v1.StackCopy
-	12, // 13: warren.v1.VolumeSummary.condition:type_name -> warren.v1.Condition
-	15, // 14: warren.v1.VolumeSummary.mirror:type_name -> warren.v1.MirrorState
-	16, // 15: warren.v1.ManagerSummary.manager:type_name -> warren.v1.Manager
-	17, // 16: warren.v1.AddressSummary.entry:type_name -> warren.v1.AddressEntry
-	18, // 17: warren.v1.NodeSummary.state:type_name -> warren.v1.NodeState
-	10, // 18: warren.v1.NodeSummary.since:type_name -> google.protobuf.Timestamp
-	19, // 19: warren.v1.NodeSummary.availability:type_name -> warren.v1.NodeAvailability
-	12, // 20: warren.v1.NodeSummary.condition:type_name -> warren.v1.Condition
-	0,  // 21: warren.v1.ServiceSummary.kind:type_name -> warren.v1.ServiceKind
-	20, // 22: warren.v1.ServiceSummary.progress:type_name -> warren.v1.ServiceProgress
-	21, // 23: warren.v1.ServiceSummary.rollout:type_name -> warren.v1.RolloutState
-	22, // 24: warren.v1.ServiceSummary.job:type_name -> warren.v1.JobState
-	12, // 25: warren.v1.ServiceSummary.condition:type_name -> warren.v1.Condition
-	23, // 26: warren.v1.TaskSummary.state:type_name -> warren.v1.TaskState
-	10, // 27: warren.v1.TaskSummary.since:type_name -> google.protobuf.Timestamp
-	24, // 28: warren.v1.TaskSummary.health:type_name -> warren.v1.HealthState
-	1,  // 29: warren.v1.OverviewService.WatchOverview:input_type -> warren.v1.WatchOverviewRequest
-	2,  // 30: warren.v1.OverviewService.WatchOverview:output_type -> warren.v1.WatchOverviewResponse
-	30, // [30:31] is the sub-list for method output_type
-	29, // [29:30] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	15, // 13: warren.v1.StackSummary.git:type_name -> warren.v1.GitStatus
+	12, // 14: warren.v1.VolumeSummary.condition:type_name -> warren.v1.Condition
+	16, // 15: warren.v1.VolumeSummary.mirror:type_name -> warren.v1.MirrorState
+	17, // 16: warren.v1.ManagerSummary.manager:type_name -> warren.v1.Manager
+	18, // 17: warren.v1.AddressSummary.entry:type_name -> warren.v1.AddressEntry
+	19, // 18: warren.v1.NodeSummary.state:type_name -> warren.v1.NodeState
+	10, // 19: warren.v1.NodeSummary.since:type_name -> google.protobuf.Timestamp
+	20, // 20: warren.v1.NodeSummary.availability:type_name -> warren.v1.NodeAvailability
+	12, // 21: warren.v1.NodeSummary.condition:type_name -> warren.v1.Condition
+	0,  // 22: warren.v1.ServiceSummary.kind:type_name -> warren.v1.ServiceKind
+	21, // 23: warren.v1.ServiceSummary.progress:type_name -> warren.v1.ServiceProgress
+	22, // 24: warren.v1.ServiceSummary.rollout:type_name -> warren.v1.RolloutState
+	23, // 25: warren.v1.ServiceSummary.job:type_name -> warren.v1.JobState
+	12, // 26: warren.v1.ServiceSummary.condition:type_name -> warren.v1.Condition
+	24, // 27: warren.v1.TaskSummary.state:type_name -> warren.v1.TaskState
+	10, // 28: warren.v1.TaskSummary.since:type_name -> google.protobuf.Timestamp
+	25, // 29: warren.v1.TaskSummary.health:type_name -> warren.v1.HealthState
+	1,  // 30: warren.v1.OverviewService.WatchOverview:input_type -> warren.v1.WatchOverviewRequest
+	2,  // 31: warren.v1.OverviewService.WatchOverview:output_type -> warren.v1.WatchOverviewResponse
+	31, // [31:32] is the sub-list for method output_type
+	30, // [30:31] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_overview_proto_init() }
@@ -1146,6 +1157,7 @@ func file_warren_v1_overview_proto_init() {
 	file_warren_v1_cluster_proto_init()
 	file_warren_v1_condition_proto_init()
 	file_warren_v1_copy_proto_init()
+	file_warren_v1_git_proto_init()
 	file_warren_v1_health_proto_init()
 	file_warren_v1_job_proto_init()
 	file_warren_v1_mirror_proto_init()

@@ -164,7 +164,9 @@ type Stack struct {
 	// Set from the start of a restore, until the nodes have replaced the data.
 	Restore *StackRestore `protobuf:"bytes,5,opt,name=restore,proto3" json:"restore,omitempty"`
 	// Set if the stack is a copy.
-	Copy          *StackCopy `protobuf:"bytes,6,opt,name=copy,proto3" json:"copy,omitempty"`
+	Copy *StackCopy `protobuf:"bytes,6,opt,name=copy,proto3" json:"copy,omitempty"`
+	// Set if the stack follows a branch of a Git repository.
+	Follow        *StackFollow `protobuf:"bytes,7,opt,name=follow,proto3" json:"follow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -237,6 +239,13 @@ func (x *Stack) GetRestore() *StackRestore {
 func (x *Stack) GetCopy() *StackCopy {
 	if x != nil {
 		return x.Copy
+	}
+	return nil
+}
+
+func (x *Stack) GetFollow() *StackFollow {
+	if x != nil {
+		return x.Follow
 	}
 	return nil
 }
@@ -412,8 +421,10 @@ type StackDeploy struct {
 	// The automatic updates between this deploy and the next one, newest first. Set only in the response
 	// of ListStackDeploys.
 	AutomaticUpdates []*AutomaticUpdate `protobuf:"bytes,12,rep,name=automatic_updates,json=automaticUpdates,proto3" json:"automatic_updates,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The commit from which the content comes, if the stack has followed a branch.
+	Commit        *GitCommit `protobuf:"bytes,13,opt,name=commit,proto3" json:"commit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StackDeploy) Reset() {
@@ -526,6 +537,13 @@ func (x *StackDeploy) GetChanges() map[string]uint64 {
 func (x *StackDeploy) GetAutomaticUpdates() []*AutomaticUpdate {
 	if x != nil {
 		return x.AutomaticUpdates
+	}
+	return nil
+}
+
+func (x *StackDeploy) GetCommit() *GitCommit {
+	if x != nil {
+		return x.Commit
 	}
 	return nil
 }
@@ -679,8 +697,10 @@ type StackSpec struct {
 	// If set, new folder volumes are mirrored, with this size. Entries of `volumes` with this size
 	// only cause a warning if they exist as plain volumes. Not set in the deploys that the managers store.
 	MirroredBytes int64 `protobuf:"varint,10,opt,name=mirrored_bytes,json=mirroredBytes,proto3" json:"mirrored_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The names of the volumes with mirrored: false in the files. MirrorStack leaves them out.
+	UnmirroredVolumes []string `protobuf:"bytes,11,rep,name=unmirrored_volumes,json=unmirroredVolumes,proto3" json:"unmirrored_volumes,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *StackSpec) Reset() {
@@ -783,6 +803,13 @@ func (x *StackSpec) GetMirroredBytes() int64 {
 	return 0
 }
 
+func (x *StackSpec) GetUnmirroredVolumes() []string {
+	if x != nil {
+		return x.UnmirroredVolumes
+	}
+	return nil
+}
+
 // A secret or a config of a stack.
 type StackSecret struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -864,6 +891,8 @@ type StackEntry struct {
 	LastBackupAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=last_backup_at,json=lastBackupAt,proto3" json:"last_backup_at,omitempty"`
 	// The newest rehearsal that has succeeded.
 	LastRehearsal *ScheduleRun `protobuf:"bytes,9,opt,name=last_rehearsal,json=lastRehearsal,proto3" json:"last_rehearsal,omitempty"`
+	// Set if the stack follows a branch.
+	Git           *GitStatus `protobuf:"bytes,10,opt,name=git,proto3" json:"git,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -957,6 +986,13 @@ func (x *StackEntry) GetLastBackupAt() *timestamppb.Timestamp {
 func (x *StackEntry) GetLastRehearsal() *ScheduleRun {
 	if x != nil {
 		return x.LastRehearsal
+	}
+	return nil
+}
+
+func (x *StackEntry) GetGit() *GitStatus {
+	if x != nil {
+		return x.Git
 	}
 	return nil
 }
@@ -2164,14 +2200,15 @@ var File_warren_v1_stack_proto protoreflect.FileDescriptor
 
 const file_warren_v1_stack_proto_rawDesc = "" +
 	"\n" +
-	"\x15warren/v1/stack.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1bwarren/v1/backup_node.proto\x1a\x16warren/v1/change.proto\x1a\x17warren/v1/cluster.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/copy.proto\x1a\x15warren/v1/files.proto\x1a\x16warren/v1/folder.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x15warren/v1/since.proto\x1a\x16warren/v1/volume.proto\"\xa1\x02\n" +
+	"\x15warren/v1/stack.proto\x12\twarren.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x1bwarren/v1/backup_node.proto\x1a\x16warren/v1/change.proto\x1a\x17warren/v1/cluster.proto\x1a\x19warren/v1/condition.proto\x1a\x14warren/v1/copy.proto\x1a\x15warren/v1/files.proto\x1a\x16warren/v1/folder.proto\x1a\x13warren/v1/git.proto\x1a\x14warren/v1/meta.proto\x1a\x17warren/v1/network.proto\x1a\x18warren/v1/schedule.proto\x1a\x16warren/v1/secret.proto\x1a\x17warren/v1/service.proto\x1a\x15warren/v1/since.proto\x1a\x16warren/v1/volume.proto\"\xed\x02\n" +
 	"\x05Stack\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x16\n" +
 	"\x06deploy\x18\x02 \x01(\x04R\x06deploy\x12\x1a\n" +
 	"\bremoving\x18\x03 \x01(\bR\bremoving\x12)\n" +
 	"\x10removing_volumes\x18\x04 \x01(\bR\x0fremovingVolumes\x12N\n" +
 	"\arestore\x18\x05 \x01(\v2\x17.warren.v1.StackRestoreB\x1bҥ\x19\x17\b\x05\x10\x01\x1a\x11backups of stacksR\arestore\x12D\n" +
-	"\x04copy\x18\x06 \x01(\v2\x14.warren.v1.StackCopyB\x1aҥ\x19\x16\b\x05\x10\x01\x1a\x10copies of stacksR\x04copy\"\xd3\x01\n" +
+	"\x04copy\x18\x06 \x01(\v2\x14.warren.v1.StackCopyB\x1aҥ\x19\x16\b\x05\x10\x01\x1a\x10copies of stacksR\x04copy\x12J\n" +
+	"\x06follow\x18\a \x01(\v2\x16.warren.v1.StackFollowB\x1aҥ\x19\x16\b\x05\x10\x01\x1a\x10deploys from GitR\x06follow\"\xd3\x01\n" +
 	"\fStackRestore\x12\x16\n" +
 	"\x02id\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x05R\x02id\x12'\n" +
 	"\vwhole_stack\x18\x02 \x01(\bB\x06ҥ\x19\x02\b\x05R\n" +
@@ -2182,7 +2219,7 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\rRestoreTarget\x12\x1f\n" +
 	"\anode_id\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x05R\x06nodeId\x12/\n" +
 	"\x04data\x18\x02 \x01(\v2\x13.warren.v1.NodeDataB\x06ҥ\x19\x02\b\x05R\x04data\x12 \n" +
-	"\acreated\x18\x03 \x01(\bB\x06ҥ\x19\x02\b\x05R\acreated\"\xc2\x05\n" +
+	"\acreated\x18\x03 \x01(\bB\x06ҥ\x19\x02\b\x05R\acreated\"\xfa\x05\n" +
 	"\vStackDeploy\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x14\n" +
 	"\x05stack\x18\x02 \x01(\tR\x05stack\x12\x16\n" +
@@ -2197,7 +2234,8 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x10earlier_failures\x18\n" +
 	" \x03(\v2\x18.warren.v1.DeployFailureB\bҥ\x19\x04\b\x04\x10\x03R\x0fearlierFailures\x12G\n" +
 	"\achanges\x18\v \x03(\v2#.warren.v1.StackDeploy.ChangesEntryB\bҥ\x19\x04\b\x05\x10\x03R\achanges\x12Q\n" +
-	"\x11automatic_updates\x18\f \x03(\v2\x1a.warren.v1.AutomaticUpdateB\bҥ\x19\x04\b\x05\x10\x03R\x10automaticUpdates\x1a:\n" +
+	"\x11automatic_updates\x18\f \x03(\v2\x1a.warren.v1.AutomaticUpdateB\bҥ\x19\x04\b\x05\x10\x03R\x10automaticUpdates\x126\n" +
+	"\x06commit\x18\r \x01(\v2\x14.warren.v1.GitCommitB\bҥ\x19\x04\b\x05\x10\x03R\x06commit\x1a:\n" +
 	"\fPendingEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a:\n" +
@@ -2211,7 +2249,7 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\rDeployFailure\x12 \n" +
 	"\aservice\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x04R\aservice\x12 \n" +
 	"\amessage\x18\x02 \x01(\tB\x06ҥ\x19\x02\b\x04R\amessage\x122\n" +
-	"\x02at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\x02at\"\xa8\x06\n" +
+	"\x02at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x06ҥ\x19\x02\b\x04R\x02at\"\xea\x06\n" +
 	"\tStackSpec\x12=\n" +
 	"\bservices\x18\x01 \x03(\v2\x16.warren.v1.ServiceSpecB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\bservices\x12=\n" +
 	"\bnetworks\x18\x02 \x03(\v2\x16.warren.v1.NetworkSpecB\t\xbaH\x06\x92\x01\x03\x10\x80\x02R\bnetworks\x12:\n" +
@@ -2223,7 +2261,8 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x11replicas_in_files\x18\b \x03(\v2).warren.v1.StackSpec.ReplicasInFilesEntryB\t\xbaH\x06\x9a\x01\x03\x10\xe8\aR\x0freplicasInFiles\x12t\n" +
 	"\afolders\x18\t \x03(\v2\x17.warren.v1.FolderSourceBA\xbaH\x06\x92\x01\x03\x10\xe8\aҥ\x194\b\x04\x10\x02\x1a.sending or creating the sources of bind mountsR\afolders\x12X\n" +
 	"\x0emirrored_bytes\x18\n" +
-	" \x01(\x03B1\xbaH\x04\"\x02(\x00ҥ\x19&\b\x05\x10\x01\x1a mirroring all volumes of a stackR\rmirroredBytes\x1aB\n" +
+	" \x01(\x03B1\xbaH\x04\"\x02(\x00ҥ\x19&\b\x05\x10\x01\x1a mirroring all volumes of a stackR\rmirroredBytes\x12@\n" +
+	"\x12unmirrored_volumes\x18\v \x03(\tB\x11\xbaH\x06\x92\x01\x03\x10\xe8\aҥ\x19\x04\b\x05\x10\x03R\x11unmirroredVolumes\x1aB\n" +
 	"\x14ReplicasInFilesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\"\x97\x01\n" +
@@ -2232,7 +2271,7 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12,\n" +
 	"\n" +
 	"size_bytes\x18\x03 \x01(\x04B\bҥ\x19\x04\b\x05\x10\x03H\x00R\tsizeBytes\x88\x01\x01B\r\n" +
-	"\v_size_bytes\"\xb9\x03\n" +
+	"\v_size_bytes\"\xe1\x03\n" +
 	"\n" +
 	"StackEntry\x12&\n" +
 	"\x05stack\x18\x01 \x01(\v2\x10.warren.v1.StackR\x05stack\x123\n" +
@@ -2243,7 +2282,9 @@ const file_warren_v1_stack_proto_rawDesc = "" +
 	"\x04used\x18\x06 \x01(\v2\x15.warren.v1.StackQuotaR\x04used\x122\n" +
 	"\tcondition\x18\a \x01(\v2\x14.warren.v1.ConditionR\tcondition\x12@\n" +
 	"\x0elast_backup_at\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\flastBackupAt\x12=\n" +
-	"\x0elast_rehearsal\x18\t \x01(\v2\x16.warren.v1.ScheduleRunR\rlastRehearsal\"\xc5\x02\n" +
+	"\x0elast_rehearsal\x18\t \x01(\v2\x16.warren.v1.ScheduleRunR\rlastRehearsal\x12&\n" +
+	"\x03git\x18\n" +
+	" \x01(\v2\x14.warren.v1.GitStatusR\x03git\"\xc5\x02\n" +
 	"\vStackChange\x12.\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1a.warren.v1.StackObjectKindR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12.\n" +
@@ -2422,102 +2463,108 @@ var file_warren_v1_stack_proto_goTypes = []any{
 	nil,                              // 33: warren.v1.DeleteStackResponse.KeptFoldersEntry
 	(*Meta)(nil),                     // 34: warren.v1.Meta
 	(*StackCopy)(nil),                // 35: warren.v1.StackCopy
-	(*NodeData)(nil),                 // 36: warren.v1.NodeData
-	(*ServiceChange)(nil),            // 37: warren.v1.ServiceChange
-	(*timestamppb.Timestamp)(nil),    // 38: google.protobuf.Timestamp
-	(*ServiceSpec)(nil),              // 39: warren.v1.ServiceSpec
-	(*NetworkSpec)(nil),              // 40: warren.v1.NetworkSpec
-	(*VolumeSpec)(nil),               // 41: warren.v1.VolumeSpec
-	(*ScheduleSpec)(nil),             // 42: warren.v1.ScheduleSpec
-	(*FolderSource)(nil),             // 43: warren.v1.FolderSource
-	(*SecretSpec)(nil),               // 44: warren.v1.SecretSpec
-	(*ServiceEntry)(nil),             // 45: warren.v1.ServiceEntry
-	(*StackQuota)(nil),               // 46: warren.v1.StackQuota
-	(*Condition)(nil),                // 47: warren.v1.Condition
-	(*ScheduleRun)(nil),              // 48: warren.v1.ScheduleRun
-	(*RolloutOverrides)(nil),         // 49: warren.v1.RolloutOverrides
-	(*FilesDigest)(nil),              // 50: warren.v1.FilesDigest
-	(*FolderPlan)(nil),               // 51: warren.v1.FolderPlan
-	(*FilesPlan)(nil),                // 52: warren.v1.FilesPlan
-	(SecretKind)(0),                  // 53: warren.v1.SecretKind
-	(*VolumeFolder)(nil),             // 54: warren.v1.VolumeFolder
+	(*StackFollow)(nil),              // 36: warren.v1.StackFollow
+	(*NodeData)(nil),                 // 37: warren.v1.NodeData
+	(*GitCommit)(nil),                // 38: warren.v1.GitCommit
+	(*ServiceChange)(nil),            // 39: warren.v1.ServiceChange
+	(*timestamppb.Timestamp)(nil),    // 40: google.protobuf.Timestamp
+	(*ServiceSpec)(nil),              // 41: warren.v1.ServiceSpec
+	(*NetworkSpec)(nil),              // 42: warren.v1.NetworkSpec
+	(*VolumeSpec)(nil),               // 43: warren.v1.VolumeSpec
+	(*ScheduleSpec)(nil),             // 44: warren.v1.ScheduleSpec
+	(*FolderSource)(nil),             // 45: warren.v1.FolderSource
+	(*SecretSpec)(nil),               // 46: warren.v1.SecretSpec
+	(*ServiceEntry)(nil),             // 47: warren.v1.ServiceEntry
+	(*StackQuota)(nil),               // 48: warren.v1.StackQuota
+	(*Condition)(nil),                // 49: warren.v1.Condition
+	(*ScheduleRun)(nil),              // 50: warren.v1.ScheduleRun
+	(*GitStatus)(nil),                // 51: warren.v1.GitStatus
+	(*RolloutOverrides)(nil),         // 52: warren.v1.RolloutOverrides
+	(*FilesDigest)(nil),              // 53: warren.v1.FilesDigest
+	(*FolderPlan)(nil),               // 54: warren.v1.FolderPlan
+	(*FilesPlan)(nil),                // 55: warren.v1.FilesPlan
+	(SecretKind)(0),                  // 56: warren.v1.SecretKind
+	(*VolumeFolder)(nil),             // 57: warren.v1.VolumeFolder
 }
 var file_warren_v1_stack_proto_depIdxs = []int32{
 	34, // 0: warren.v1.Stack.meta:type_name -> warren.v1.Meta
 	3,  // 1: warren.v1.Stack.restore:type_name -> warren.v1.StackRestore
 	35, // 2: warren.v1.Stack.copy:type_name -> warren.v1.StackCopy
-	4,  // 3: warren.v1.StackRestore.targets:type_name -> warren.v1.RestoreTarget
-	36, // 4: warren.v1.RestoreTarget.data:type_name -> warren.v1.NodeData
-	34, // 5: warren.v1.StackDeploy.meta:type_name -> warren.v1.Meta
-	8,  // 6: warren.v1.StackDeploy.spec:type_name -> warren.v1.StackSpec
-	29, // 7: warren.v1.StackDeploy.pending:type_name -> warren.v1.StackDeploy.PendingEntry
-	7,  // 8: warren.v1.StackDeploy.failures:type_name -> warren.v1.DeployFailure
-	7,  // 9: warren.v1.StackDeploy.earlier_failures:type_name -> warren.v1.DeployFailure
-	30, // 10: warren.v1.StackDeploy.changes:type_name -> warren.v1.StackDeploy.ChangesEntry
-	6,  // 11: warren.v1.StackDeploy.automatic_updates:type_name -> warren.v1.AutomaticUpdate
-	37, // 12: warren.v1.AutomaticUpdate.change:type_name -> warren.v1.ServiceChange
-	38, // 13: warren.v1.DeployFailure.at:type_name -> google.protobuf.Timestamp
-	39, // 14: warren.v1.StackSpec.services:type_name -> warren.v1.ServiceSpec
-	40, // 15: warren.v1.StackSpec.networks:type_name -> warren.v1.NetworkSpec
-	41, // 16: warren.v1.StackSpec.volumes:type_name -> warren.v1.VolumeSpec
-	9,  // 17: warren.v1.StackSpec.secrets:type_name -> warren.v1.StackSecret
-	42, // 18: warren.v1.StackSpec.schedules:type_name -> warren.v1.ScheduleSpec
-	31, // 19: warren.v1.StackSpec.replicas_in_files:type_name -> warren.v1.StackSpec.ReplicasInFilesEntry
-	43, // 20: warren.v1.StackSpec.folders:type_name -> warren.v1.FolderSource
-	44, // 21: warren.v1.StackSecret.spec:type_name -> warren.v1.SecretSpec
-	2,  // 22: warren.v1.StackEntry.stack:type_name -> warren.v1.Stack
-	45, // 23: warren.v1.StackEntry.services:type_name -> warren.v1.ServiceEntry
-	46, // 24: warren.v1.StackEntry.quota:type_name -> warren.v1.StackQuota
-	46, // 25: warren.v1.StackEntry.used:type_name -> warren.v1.StackQuota
-	47, // 26: warren.v1.StackEntry.condition:type_name -> warren.v1.Condition
-	38, // 27: warren.v1.StackEntry.last_backup_at:type_name -> google.protobuf.Timestamp
-	48, // 28: warren.v1.StackEntry.last_rehearsal:type_name -> warren.v1.ScheduleRun
-	0,  // 29: warren.v1.StackChange.kind:type_name -> warren.v1.StackObjectKind
-	1,  // 30: warren.v1.StackChange.action:type_name -> warren.v1.StackAction
-	39, // 31: warren.v1.StackChange.before:type_name -> warren.v1.ServiceSpec
-	39, // 32: warren.v1.StackChange.after:type_name -> warren.v1.ServiceSpec
-	8,  // 33: warren.v1.DeployStackRequest.spec:type_name -> warren.v1.StackSpec
-	13, // 34: warren.v1.DeployStackRequest.value_digests:type_name -> warren.v1.ValueDigest
-	32, // 35: warren.v1.DeployStackRequest.versions:type_name -> warren.v1.DeployStackRequest.VersionsEntry
-	49, // 36: warren.v1.DeployStackRequest.overrides:type_name -> warren.v1.RolloutOverrides
-	50, // 37: warren.v1.DeployStackRequest.files:type_name -> warren.v1.FilesDigest
-	2,  // 38: warren.v1.DeployStackResponse.stack:type_name -> warren.v1.Stack
-	11, // 39: warren.v1.DeployStackResponse.changes:type_name -> warren.v1.StackChange
-	51, // 40: warren.v1.DeployStackResponse.folders:type_name -> warren.v1.FolderPlan
-	52, // 41: warren.v1.DeployStackResponse.files:type_name -> warren.v1.FilesPlan
-	53, // 42: warren.v1.UploadStackValueRequest.kind:type_name -> warren.v1.SecretKind
-	2,  // 43: warren.v1.RollBackStackResponse.stack:type_name -> warren.v1.Stack
-	11, // 44: warren.v1.RollBackStackResponse.changes:type_name -> warren.v1.StackChange
-	51, // 45: warren.v1.RollBackStackResponse.folders:type_name -> warren.v1.FolderPlan
-	2,  // 46: warren.v1.DeleteStackResponse.stack:type_name -> warren.v1.Stack
-	33, // 47: warren.v1.DeleteStackResponse.kept_folders:type_name -> warren.v1.DeleteStackResponse.KeptFoldersEntry
-	10, // 48: warren.v1.ListStacksResponse.stacks:type_name -> warren.v1.StackEntry
-	10, // 49: warren.v1.GetStackResponse.entry:type_name -> warren.v1.StackEntry
-	5,  // 50: warren.v1.GetStackResponse.deploy:type_name -> warren.v1.StackDeploy
-	5,  // 51: warren.v1.ListStackDeploysResponse.deploys:type_name -> warren.v1.StackDeploy
-	45, // 52: warren.v1.WatchStackResponse.services:type_name -> warren.v1.ServiceEntry
-	54, // 53: warren.v1.DeleteStackResponse.KeptFoldersEntry.value:type_name -> warren.v1.VolumeFolder
-	12, // 54: warren.v1.StackService.DeployStack:input_type -> warren.v1.DeployStackRequest
-	15, // 55: warren.v1.StackService.UploadStackValue:input_type -> warren.v1.UploadStackValueRequest
-	17, // 56: warren.v1.StackService.RollBackStack:input_type -> warren.v1.RollBackStackRequest
-	19, // 57: warren.v1.StackService.DeleteStack:input_type -> warren.v1.DeleteStackRequest
-	21, // 58: warren.v1.StackService.ListStacks:input_type -> warren.v1.ListStacksRequest
-	23, // 59: warren.v1.StackService.GetStack:input_type -> warren.v1.GetStackRequest
-	25, // 60: warren.v1.StackService.ListStackDeploys:input_type -> warren.v1.ListStackDeploysRequest
-	27, // 61: warren.v1.StackService.WatchStack:input_type -> warren.v1.WatchStackRequest
-	14, // 62: warren.v1.StackService.DeployStack:output_type -> warren.v1.DeployStackResponse
-	16, // 63: warren.v1.StackService.UploadStackValue:output_type -> warren.v1.UploadStackValueResponse
-	18, // 64: warren.v1.StackService.RollBackStack:output_type -> warren.v1.RollBackStackResponse
-	20, // 65: warren.v1.StackService.DeleteStack:output_type -> warren.v1.DeleteStackResponse
-	22, // 66: warren.v1.StackService.ListStacks:output_type -> warren.v1.ListStacksResponse
-	24, // 67: warren.v1.StackService.GetStack:output_type -> warren.v1.GetStackResponse
-	26, // 68: warren.v1.StackService.ListStackDeploys:output_type -> warren.v1.ListStackDeploysResponse
-	28, // 69: warren.v1.StackService.WatchStack:output_type -> warren.v1.WatchStackResponse
-	62, // [62:70] is the sub-list for method output_type
-	54, // [54:62] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	36, // 3: warren.v1.Stack.follow:type_name -> warren.v1.StackFollow
+	4,  // 4: warren.v1.StackRestore.targets:type_name -> warren.v1.RestoreTarget
+	37, // 5: warren.v1.RestoreTarget.data:type_name -> warren.v1.NodeData
+	34, // 6: warren.v1.StackDeploy.meta:type_name -> warren.v1.Meta
+	8,  // 7: warren.v1.StackDeploy.spec:type_name -> warren.v1.StackSpec
+	29, // 8: warren.v1.StackDeploy.pending:type_name -> warren.v1.StackDeploy.PendingEntry
+	7,  // 9: warren.v1.StackDeploy.failures:type_name -> warren.v1.DeployFailure
+	7,  // 10: warren.v1.StackDeploy.earlier_failures:type_name -> warren.v1.DeployFailure
+	30, // 11: warren.v1.StackDeploy.changes:type_name -> warren.v1.StackDeploy.ChangesEntry
+	6,  // 12: warren.v1.StackDeploy.automatic_updates:type_name -> warren.v1.AutomaticUpdate
+	38, // 13: warren.v1.StackDeploy.commit:type_name -> warren.v1.GitCommit
+	39, // 14: warren.v1.AutomaticUpdate.change:type_name -> warren.v1.ServiceChange
+	40, // 15: warren.v1.DeployFailure.at:type_name -> google.protobuf.Timestamp
+	41, // 16: warren.v1.StackSpec.services:type_name -> warren.v1.ServiceSpec
+	42, // 17: warren.v1.StackSpec.networks:type_name -> warren.v1.NetworkSpec
+	43, // 18: warren.v1.StackSpec.volumes:type_name -> warren.v1.VolumeSpec
+	9,  // 19: warren.v1.StackSpec.secrets:type_name -> warren.v1.StackSecret
+	44, // 20: warren.v1.StackSpec.schedules:type_name -> warren.v1.ScheduleSpec
+	31, // 21: warren.v1.StackSpec.replicas_in_files:type_name -> warren.v1.StackSpec.ReplicasInFilesEntry
+	45, // 22: warren.v1.StackSpec.folders:type_name -> warren.v1.FolderSource
+	46, // 23: warren.v1.StackSecret.spec:type_name -> warren.v1.SecretSpec
+	2,  // 24: warren.v1.StackEntry.stack:type_name -> warren.v1.Stack
+	47, // 25: warren.v1.StackEntry.services:type_name -> warren.v1.ServiceEntry
+	48, // 26: warren.v1.StackEntry.quota:type_name -> warren.v1.StackQuota
+	48, // 27: warren.v1.StackEntry.used:type_name -> warren.v1.StackQuota
+	49, // 28: warren.v1.StackEntry.condition:type_name -> warren.v1.Condition
+	40, // 29: warren.v1.StackEntry.last_backup_at:type_name -> google.protobuf.Timestamp
+	50, // 30: warren.v1.StackEntry.last_rehearsal:type_name -> warren.v1.ScheduleRun
+	51, // 31: warren.v1.StackEntry.git:type_name -> warren.v1.GitStatus
+	0,  // 32: warren.v1.StackChange.kind:type_name -> warren.v1.StackObjectKind
+	1,  // 33: warren.v1.StackChange.action:type_name -> warren.v1.StackAction
+	41, // 34: warren.v1.StackChange.before:type_name -> warren.v1.ServiceSpec
+	41, // 35: warren.v1.StackChange.after:type_name -> warren.v1.ServiceSpec
+	8,  // 36: warren.v1.DeployStackRequest.spec:type_name -> warren.v1.StackSpec
+	13, // 37: warren.v1.DeployStackRequest.value_digests:type_name -> warren.v1.ValueDigest
+	32, // 38: warren.v1.DeployStackRequest.versions:type_name -> warren.v1.DeployStackRequest.VersionsEntry
+	52, // 39: warren.v1.DeployStackRequest.overrides:type_name -> warren.v1.RolloutOverrides
+	53, // 40: warren.v1.DeployStackRequest.files:type_name -> warren.v1.FilesDigest
+	2,  // 41: warren.v1.DeployStackResponse.stack:type_name -> warren.v1.Stack
+	11, // 42: warren.v1.DeployStackResponse.changes:type_name -> warren.v1.StackChange
+	54, // 43: warren.v1.DeployStackResponse.folders:type_name -> warren.v1.FolderPlan
+	55, // 44: warren.v1.DeployStackResponse.files:type_name -> warren.v1.FilesPlan
+	56, // 45: warren.v1.UploadStackValueRequest.kind:type_name -> warren.v1.SecretKind
+	2,  // 46: warren.v1.RollBackStackResponse.stack:type_name -> warren.v1.Stack
+	11, // 47: warren.v1.RollBackStackResponse.changes:type_name -> warren.v1.StackChange
+	54, // 48: warren.v1.RollBackStackResponse.folders:type_name -> warren.v1.FolderPlan
+	2,  // 49: warren.v1.DeleteStackResponse.stack:type_name -> warren.v1.Stack
+	33, // 50: warren.v1.DeleteStackResponse.kept_folders:type_name -> warren.v1.DeleteStackResponse.KeptFoldersEntry
+	10, // 51: warren.v1.ListStacksResponse.stacks:type_name -> warren.v1.StackEntry
+	10, // 52: warren.v1.GetStackResponse.entry:type_name -> warren.v1.StackEntry
+	5,  // 53: warren.v1.GetStackResponse.deploy:type_name -> warren.v1.StackDeploy
+	5,  // 54: warren.v1.ListStackDeploysResponse.deploys:type_name -> warren.v1.StackDeploy
+	47, // 55: warren.v1.WatchStackResponse.services:type_name -> warren.v1.ServiceEntry
+	57, // 56: warren.v1.DeleteStackResponse.KeptFoldersEntry.value:type_name -> warren.v1.VolumeFolder
+	12, // 57: warren.v1.StackService.DeployStack:input_type -> warren.v1.DeployStackRequest
+	15, // 58: warren.v1.StackService.UploadStackValue:input_type -> warren.v1.UploadStackValueRequest
+	17, // 59: warren.v1.StackService.RollBackStack:input_type -> warren.v1.RollBackStackRequest
+	19, // 60: warren.v1.StackService.DeleteStack:input_type -> warren.v1.DeleteStackRequest
+	21, // 61: warren.v1.StackService.ListStacks:input_type -> warren.v1.ListStacksRequest
+	23, // 62: warren.v1.StackService.GetStack:input_type -> warren.v1.GetStackRequest
+	25, // 63: warren.v1.StackService.ListStackDeploys:input_type -> warren.v1.ListStackDeploysRequest
+	27, // 64: warren.v1.StackService.WatchStack:input_type -> warren.v1.WatchStackRequest
+	14, // 65: warren.v1.StackService.DeployStack:output_type -> warren.v1.DeployStackResponse
+	16, // 66: warren.v1.StackService.UploadStackValue:output_type -> warren.v1.UploadStackValueResponse
+	18, // 67: warren.v1.StackService.RollBackStack:output_type -> warren.v1.RollBackStackResponse
+	20, // 68: warren.v1.StackService.DeleteStack:output_type -> warren.v1.DeleteStackResponse
+	22, // 69: warren.v1.StackService.ListStacks:output_type -> warren.v1.ListStacksResponse
+	24, // 70: warren.v1.StackService.GetStack:output_type -> warren.v1.GetStackResponse
+	26, // 71: warren.v1.StackService.ListStackDeploys:output_type -> warren.v1.ListStackDeploysResponse
+	28, // 72: warren.v1.StackService.WatchStack:output_type -> warren.v1.WatchStackResponse
+	65, // [65:73] is the sub-list for method output_type
+	57, // [57:65] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_warren_v1_stack_proto_init() }
@@ -2533,6 +2580,7 @@ func file_warren_v1_stack_proto_init() {
 	file_warren_v1_copy_proto_init()
 	file_warren_v1_files_proto_init()
 	file_warren_v1_folder_proto_init()
+	file_warren_v1_git_proto_init()
 	file_warren_v1_meta_proto_init()
 	file_warren_v1_network_proto_init()
 	file_warren_v1_schedule_proto_init()

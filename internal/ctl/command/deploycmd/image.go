@@ -157,18 +157,8 @@ func (f *imageFlags) lookUp(ctx context.Context, s *command.Session, images []st
 // may reach it, and the cluster may have a login. The parameter `stack` is the stack of the service that uses
 // the image, or empty.
 func resolveImage(ctx context.Context, s *command.Session, image, stack string) (registryclient.Image, error) {
-	if s.Client != nil && specs.TaggedImage(image) != "" && !strings.Contains(image, "@") {
-		if pushed, err := s.Images.GetImage(ctx, &warrenv1.GetImageRequest{Name: image}); err == nil {
-			found := pushed.GetEntry().GetImage()
-			if found.GetStack() != "" && found.GetStack() != stack { // only that stack uses it
-				return registryclient.Image{Name: image}, nil
-			}
-			with := registryclient.Image{Name: specs.WithDigest(image, found.GetDigest()), Platforms: found.GetPlatforms()}
-			for _, blob := range found.GetBlobs() {
-				with.Parts = append(with.Parts, blob.GetDigest())
-			}
-			return with, nil
-		}
+	if pushed, ok := resolvePushed(ctx, s, image, stack); ok {
+		return pushed, nil
 	}
 	found, failed := registryclient.Resolve(ctx, image, registryclient.DockerLogins)
 	if failed == nil || errors.Is(failed, registryclient.ErrNotFound) {
@@ -179,6 +169,24 @@ func resolveImage(ctx context.Context, s *command.Session, image, stack string) 
 		return found, failed
 	}
 	return registryclient.Image{Name: res.GetImage(), Platforms: res.GetPlatforms()}, nil
+}
+
+// resolvePushed is like resolveImage, but reports false unless the image was pushed to the cluster.
+func resolvePushed(ctx context.Context, s *command.Session, image, stack string) (registryclient.Image, bool) {
+	if s.Client != nil && specs.TaggedImage(image) != "" && !strings.Contains(image, "@") {
+		if pushed, err := s.Images.GetImage(ctx, &warrenv1.GetImageRequest{Name: image}); err == nil {
+			found := pushed.GetEntry().GetImage()
+			if found.GetStack() != "" && found.GetStack() != stack { // only that stack uses it
+				return registryclient.Image{Name: image}, true
+			}
+			with := registryclient.Image{Name: specs.WithDigest(image, found.GetDigest()), Platforms: found.GetPlatforms()}
+			for _, blob := range found.GetBlobs() {
+				with.Parts = append(with.Parts, blob.GetDigest())
+			}
+			return with, true
+		}
+	}
+	return registryclient.Image{}, false
 }
 
 // updated returns the image that a service has after an update. The parameter `given` is the image

@@ -28,6 +28,8 @@ type Stack struct {
 	Orchestrator string `hidden:"" enum:"swarm,all" default:"swarm"`
 
 	Deploy   StackDeploy         `cmd:"" aliases:"up" help:"Create or update a stack from Compose files."`
+	Follow   StackFollow         `cmd:"" help:"Deploy each new commit of a Git branch."`
+	Encrypt  StackEncrypt        `cmd:"" help:"Encrypt secret files for the Git repository of a stack."`
 	Ls       StackLs             `cmd:"" aliases:"list" help:"List stacks."`
 	Ps       StackPs             `cmd:"" aliases:"tasks" help:"List the tasks of a stack, with their errors."`
 	Services StackServices       `cmd:"" help:"List the services of a stack."`
@@ -70,6 +72,11 @@ func (f *stackFiles) load(ctx context.Context, s *command.Session, name string, 
 	if err != nil {
 		return stack, composeProblems(err)
 	}
+	printNotes(s, stack, quiet)
+	return stack, nil
+}
+
+func printNotes(s *command.Session, stack *compose.Stack, quiet bool) {
 	for _, n := range stack.Notes {
 		if n.Warning {
 			s.Err.Printf("%s %s: %s", s.Err.Paint(output.Warning, "warning:"), n.Position, output.OneLine(n.Text))
@@ -81,7 +88,6 @@ func (f *stackFiles) load(ctx context.Context, s *command.Session, name string, 
 			s.Err.Printf("%s %s: %s", s.Err.Paint(output.Warning, "note:"), n.Position, output.OneLine(text))
 		}
 	}
-	return stack, nil
 }
 
 // composeProblems returns one error for each problem of Compose files.

@@ -99,6 +99,11 @@ func (c *StackDeploy) Run(ctx context.Context, s *command.Session) error {
 		return err
 	}
 	c.sender = newFileSender(s, stack, c.Quiet)
+	return c.apply(ctx, s, stack)
+}
+
+// apply deploys a stack whose files were read, and shows the result.
+func (c *StackDeploy) apply(ctx context.Context, s *command.Session, stack *compose.Stack) error {
 	was, res, err := c.send(ctx, s, stack)
 	if err != nil {
 		return located(stack, err)
@@ -273,11 +278,8 @@ func stackImages(templates []stackTemplate) []string {
 	return images
 }
 
-// pin adds a digest to the image of each service and schedule. Usually this is the digest that the
-// registry has now. But without --resolve-image always, an unchanged image keeps the digest that
-// the cluster already uses. The parameter `images` contains the images in the files.
-func (c *StackDeploy) pin(ctx context.Context, s *command.Session, templates []stackTemplate, images []string, was *warrenv1.GetStackResponse) {
-	c.stack = c.Stack
+// currentImages returns the images that a stack has, by stackTemplate.key.
+func currentImages(was *warrenv1.GetStackResponse) map[string]string {
 	has := map[string]string{}
 	for _, t := range stackTemplates(was.GetDeploy().GetSpec()) {
 		has[t.key] = t.spec.GetTask().GetContainer().GetImage()
@@ -285,6 +287,15 @@ func (c *StackDeploy) pin(ctx context.Context, s *command.Session, templates []s
 	for _, e := range was.GetEntry().GetServices() { // a service may have changed since the deploy
 		has["service "+e.GetService().GetSpec().GetName()] = e.GetService().GetSpec().GetTask().GetContainer().GetImage()
 	}
+	return has
+}
+
+// pin adds a digest to the image of each service and schedule. Usually this is the digest that the
+// registry has now. But without --resolve-image always, an unchanged image keeps the digest that
+// the cluster already uses. The parameter `images` contains the images in the files.
+func (c *StackDeploy) pin(ctx context.Context, s *command.Session, templates []stackTemplate, images []string, was *warrenv1.GetStackResponse) {
+	c.stack = c.Stack
+	has := currentImages(was)
 	same := func(i int) bool {
 		if built, ok := c.built[images[i]]; ok {
 			return built.Digest == "" && hasTag(has[templates[i].key], images[i])

@@ -51,6 +51,8 @@ type fileSender struct {
 	quiet   bool
 	sources map[string]*fileSource // by the result of sourceKey
 	inline  int                    // what is left of inlineBudget
+	// withoutOwners is set for the files of a commit, whose owner changes with each deploy.
+	withoutOwners bool
 }
 
 // fileSource is a file or a folder that was read.
@@ -170,6 +172,9 @@ func (f *fileSender) read(ctx context.Context, plans []*warrenv1.FilesPlan) (dig
 			tree, err := filetree.Scan(ctx, local, plan.GetOwners(), plan.GetMountPoints())
 			if err != nil {
 				return nil, refusedFiles(ctx, err)
+			}
+			if f.withoutOwners {
+				tree.Disown()
 			}
 			f.sources[key] = &fileSource{Tree: tree, stored: int64(plan.GetSizeBytes())}
 		}

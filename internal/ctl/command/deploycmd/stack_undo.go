@@ -37,7 +37,14 @@ func (c *StackHistory) Run(ctx context.Context, s *command.Session) error {
 	if err != nil {
 		return err
 	}
-	return c.List(s.Out, view.StackDeploys(res.GetDeploys(), s.Now()))
+	if err := c.List(s.Out, view.StackDeploys(res.GetDeploys(), s.Now())); err != nil || c.Quiet {
+		return err
+	}
+	// A refused commit, and one without changes, has no deploy.
+	if stack, _ := getStack(ctx, s, c.Stack); stack.GetEntry().GetGit() != nil {
+		s.Err.Printf("%s: %s", c.Stack, stack.GetEntry().GetGit().GetMessage())
+	}
+	return nil
 }
 
 // StackRollback is the command `stack rollback`.

@@ -182,7 +182,7 @@ func (ClusterRestore) Help() string {
 	return "The manager on this machine becomes the only manager of the restored cluster. If earlier managers of the cluster still run, " +
 		"first run `warrenctl cluster leave --manager --force` on each of their machines. Then restore the backup. After that, they " +
 		"can join the cluster again.\n\n" +
-		"The restored cluster starts with all schedules and alerts paused. `warrenctl schedule resume` and `warrenctl alert resume` " +
+		"The restored cluster starts with all schedules, alerts and deploys from Git paused. `warrenctl schedule resume` and `warrenctl alert resume` " +
 		"resume them.\n\n" +
 		"Example:\n\n    warrenctl cluster restore shop.backup"
 }

@@ -37,6 +37,8 @@ type Options struct {
 	// Build means that the caller builds the images of the services that have the key build. See
 	// Stack.Builds.
 	Build bool
+	// FromGit means that the cluster deploys a commit, so nothing can build images.
+	FromGit bool
 	// Supports, if set, reports whether the cluster can have the settings of a route. If it cannot,
 	// the labels of Traefik that need them are left out, with a note.
 	Supports func(*warrenv1.Route) bool

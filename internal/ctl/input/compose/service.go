@@ -155,7 +155,11 @@ func (s *serviceConverter) container() {
 	if c.Image == "" && (!s.damaged || s.at.at("image") != nil) {
 		if c.Build != nil {
 			s.stack.fields[s.path+".task.container.image"] = s.at.near("build")
-			s.wrong(s.at.near("build"), "it has build, but no image: deploy with --build, which builds the image and sends it to the cluster")
+			remedy := "deploy with --build, which builds the image and sends it to the cluster"
+			if s.options.FromGit {
+				remedy = "let CI build and push the image, and write image: " + s.options.Name + "/" + c.Name + ":${WARREN_COMMIT}"
+			}
+			s.wrong(s.at.near("build"), "it has build, but no image: %s", remedy)
 		} else {
 			s.wrong(s.at.near("image"), "it has no image")
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/ctl/output"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -16,11 +17,13 @@ import (
 func Stacks(entries []*warrenv1.StackEntry, now time.Time) *output.Table {
 	saved := slices.ContainsFunc(entries, func(e *warrenv1.StackEntry) bool { return e.GetLastBackupAt() != nil })
 	copies := slices.ContainsFunc(entries, func(e *warrenv1.StackEntry) bool { return e.GetStack().GetCopy() != nil })
+	follows := slices.ContainsFunc(entries, func(e *warrenv1.StackEntry) bool { return e.GetGit() != nil })
 	t := &output.Table{Columns: []output.Column{
 		{Title: "NAME", Key: "Name"}, {Title: "SERVICES", Key: "Services"}, {Title: "CONVERGED", Key: "Converged"},
 		{Title: "DEPLOY", Key: "Deploy"}, {Title: "UPDATED", Key: "Updated"}, {Title: "CREATED", Key: "Created", Wide: true},
 		{Title: "LAST BACKUP", Key: "LastBackup", Wide: !saved},
 		{Title: "COPY OF", Key: "CopyOf", Wide: !copies}, {Title: "EXPIRES", Key: "Expires", Wide: !copies},
+		{Title: "COMMIT", Key: "Commit", Wide: !follows},
 	}}
 	for _, e := range entries {
 		s := e.GetStack()
@@ -38,7 +41,7 @@ func Stacks(entries []*warrenv1.StackEntry, now time.Time) *output.Table {
 			Cells: []output.Cell{
 				cell(name), number(e.GetServiceCount()), converged, number(s.GetDeploy()),
 				cell(Ago(s.GetMeta().GetUpdatedAt(), now)), cell(Ago(s.GetMeta().GetCreatedAt(), now)),
-				cell(Ago(e.GetLastBackupAt(), now)), cell(s.GetCopy().GetOriginal()), cell(expires),
+				cell(Ago(e.GetLastBackupAt(), now)), cell(s.GetCopy().GetOriginal()), cell(expires), gitCell(e.GetGit()),
 			},
 		})
 	}
@@ -56,6 +59,8 @@ func StackDeploys(deploys []*warrenv1.StackDeploy, now time.Time) *output.Table 
 			slices.ContainsFunc(d.GetAutomaticUpdates(), func(u *warrenv1.AutomaticUpdate) bool { return u.GetChange().GetMessage() != "" })
 	})
 	t.Columns = append(t.Columns, output.Column{Title: "FAILURE", Key: "Failure", Elastic: true, Wide: !reasons})
+	commits := slices.ContainsFunc(deploys, func(d *warrenv1.StackDeploy) bool { return d.GetCommit() != nil })
+	t.Columns = append(t.Columns, output.Column{Title: "COMMIT", Key: "Commit", Elastic: true, Wide: !commits})
 	for i, d := range deploys {
 		var notes, images []string
 		if i == 0 {
@@ -69,6 +74,8 @@ func StackDeploys(deploys []*warrenv1.StackDeploy, now time.Time) *output.Table 
 			notes, colour = append(notes, "failed"), output.Bad
 		} else if len(d.GetEarlierFailures()) > 0 {
 			notes = append(notes, "repeated after a failure")
+		} else if d.GetCommit() != nil && len(d.GetPending()) > 0 {
+			notes = append(notes, "in progress")
 		}
 		for _, s := range d.GetSpec().GetServices() {
 			images = append(images, Image(s.GetTask().GetContainer().GetImage()))
@@ -79,7 +86,7 @@ func StackDeploys(deploys []*warrenv1.StackDeploy, now time.Time) *output.Table 
 			Cells: []output.Cell{
 				cell(name), cell(strconv.Itoa(len(images))), cell(Ago(d.GetMeta().GetCreatedAt(), now)),
 				cell(d.GetBy()), {Text: strings.Join(notes, ", "), Colour: colour}, cell(strings.Join(distinct(images), ", ")),
-				{Text: failureOf(d), Colour: colour},
+				{Text: failureOf(d), Colour: colour}, cell(specs.DescribeCommit(d.GetCommit())),
 			},
 		})
 	}
@@ -95,7 +102,7 @@ func automaticUpdates(d *warrenv1.StackDeploy, now time.Time) (lines [][]output.
 		}
 		lines = append(lines, []output.Cell{
 			cell("-"), cell("1"), cell(Ago(c.GetAt(), now)), cell(c.GetBy()), note, cell(Image(u.GetImage())),
-			{Text: output.OneLine(c.GetMessage()), Colour: note.Colour},
+			{Text: output.OneLine(c.GetMessage()), Colour: note.Colour}, cell(""),
 		})
 	}
 	return lines

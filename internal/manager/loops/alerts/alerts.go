@@ -25,7 +25,7 @@ var declaration = runner.Declaration{
 	Inputs: []statev1.Table{
 		statev1.Table_TABLE_CLUSTER, statev1.Table_TABLE_SERVICE, statev1.Table_TABLE_REVISION, statev1.Table_TABLE_TASK,
 		statev1.Table_TABLE_NODE, statev1.Table_TABLE_SCHEDULE, statev1.Table_TABLE_MEMBER, statev1.Table_TABLE_ADDRESS,
-		statev1.Table_TABLE_MIRROR,
+		statev1.Table_TABLE_MIRROR, statev1.Table_TABLE_STACK,
 	},
 	Outputs: []runner.Output{{Table: statev1.Table_TABLE_CLUSTER, Update: []string{"alerts"}}},
 }
@@ -115,6 +115,8 @@ func (a *alerts) Observe(s state.Snapshot, changes []state.Change) {
 					a.dirty[serviceKey+"/"+t.GetServiceId()] = true
 				}
 			}
+		case *warrenv1.Stack:
+			a.dirty[stackKey+"/"+o.GetMeta().GetId()] = true
 		case *statev1.Member:
 			a.dirty[managersKey] = true
 		case *warrenv1.Schedule:
@@ -242,6 +244,11 @@ func all(s state.Snapshot) iter.Seq[string] {
 		}
 		for m := range s.Mirrors() {
 			if !yield(volumeKey + "/" + m.GetMeta().GetId()) {
+				return
+			}
+		}
+		for stack := range s.Stacks() {
+			if !yield(stackKey + "/" + stack.GetMeta().GetId()) {
 				return
 			}
 		}

@@ -85,6 +85,8 @@ func (f finder) find(key string) *findings {
 		found.address(f.Address(id))
 	case kind == volumeKey:
 		found.volume(f.Volume(id))
+	case kind == stackKey:
+		found.stack(f.Stack(id))
 	case kind == managersKey:
 		found.managers()
 	case kind == clusterKey:
@@ -110,6 +112,8 @@ func wasRemoved(s state.Snapshot, key string) bool {
 		return s.Schedule(id) == nil
 	case addressKey:
 		return s.Address(id) == nil
+	case stackKey:
+		return s.Stack(id) == nil
 	case volumeKey:
 		return s.Volume(id) == nil
 	}

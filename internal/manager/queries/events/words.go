@@ -296,6 +296,7 @@ func (w *recorder) stack(before, s *warrenv1.Stack, removed bool) {
 	default:
 		add("updated", "updated by deploy %d", s.GetDeploy())
 	}
+	w.follow(name, before.GetFollow(), s.GetFollow())
 }
 
 // restoredParts says what the restore of a stack replaces.

@@ -80,7 +80,7 @@ func summarizeStack(j condition.Judge, stack *warrenv1.Stack) *warrenv1.StackSum
 	return &warrenv1.StackSummary{
 		Id: "stack/" + name, Name: name, Deploy: stack.GetDeploy(), Condition: j.OfStack(stack),
 		LastBackupAt: stackdata.LastBackup(j.Snapshot, name).GetAt(), LastRehearsal: stackdata.LastRehearsal(j.Snapshot, name),
-		Copy: stack.GetCopy(),
+		Copy: stack.GetCopy(), Git: j.Git(stack),
 	}
 }
 

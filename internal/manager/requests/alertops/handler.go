@@ -54,6 +54,8 @@ func stackOf(s state.Snapshot, a *warrenv1.Alert) string {
 		return scope.StackOf(s.Schedule(id).GetSpec())
 	case warrenv1.EventObject_EVENT_OBJECT_VOLUME:
 		return scope.StackOf(s.Volume(id).GetSpec())
+	case warrenv1.EventObject_EVENT_OBJECT_STACK:
+		return id
 	}
 	return ""
 }

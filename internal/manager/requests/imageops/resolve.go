@@ -62,7 +62,9 @@ func (h *Handler) ResolveImage(ctx context.Context, req *warrenv1.ResolveImageRe
 		}
 		return resolvedToPushed(req.GetImage(), pushed), nil
 	}
-	if pki.IsStackUser(who.Role) {
+	// The deploy of a commit has no network. It asks only for its services' images, as ListNewerImages does.
+	fromGit := strings.HasPrefix(who.Name, specs.GitUserPrefix) && who.Task == ""
+	if pki.IsStackUser(who.Role) && !fromGit {
 		if err := user.CheckRegistry(s, registry); err != nil {
 			return nil, err
 		}

@@ -61,6 +61,7 @@ type deployment struct {
 	replaced *warrenv1.StackSpec
 	// saved is set if the content comes from a backup.
 	saved *Saved
+	origin
 }
 
 // prunes reports whether the deploy removes a service of the stack that the deploy's spec does not
@@ -114,6 +115,9 @@ func (h *Handler) DeployStack(ctx context.Context, req *warrenv1.DeployStackRequ
 		versions: req.GetVersions(), overrides: req.GetOverrides(), digests: map[string][]byte{}, allowWaiting: req.GetAllowWaiting(),
 		ipv4ByDefault: req.GetIpv4ByDefault(),
 	}
+	if !req.GetDryRun() {
+		d.origin, _ = ctx.Value(commitKey{}).(origin)
+	}
 	for _, files := range req.GetFiles() {
 		d.digests[files.GetPath()] = files.GetSha256()
 	}
@@ -149,7 +153,7 @@ func (h *Handler) RollBackStack(ctx context.Context, req *warrenv1.RollBackStack
 	d := &deployment{
 		stack: name, spec: withoutFailures(s, contentAfter(s, to), req.GetDeploy() != 0), prune: true,
 		rollbackOf: to.GetNumber(), restored: to.GetMeta().GetCreatedAt().AsTime(),
-		replaced: s.StackDeploy(name, stack.GetDeploy()).GetSpec(), allowWaiting: true,
+		replaced: s.StackDeploy(name, stack.GetDeploy()).GetSpec(), allowWaiting: true, origin: origin{commit: to.GetCommit()},
 	}
 	plan, err := h.deploy(ctx, d, req.GetDryRun())
 	if err != nil {
@@ -504,6 +508,7 @@ func Remove(s state.Snapshot, t *state.Transaction, name string, volumes bool) *
 	case !stack.GetRemoving(), all && !stack.GetRemovingVolumes():
 		state.Update(t, stack, func(after *warrenv1.Stack) {
 			after.Removing, after.RemovingVolumes, after.Restore, result = true, all, nil, after
+			after.Follow = nil
 		})
 	}
 	if restore := stack.GetRestore(); restore != nil {

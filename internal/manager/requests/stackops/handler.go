@@ -109,7 +109,7 @@ func (h *Handler) ListStacks(ctx context.Context, req *warrenv1.ListStacksReques
 			break
 		}
 		entry := cmp.Or(entries[name], &warrenv1.StackEntry{})
-		entry.Stack, entry.Condition = stack, judge.OfStack(stack)
+		entry.Stack, entry.Condition, entry.Git = stack, judge.OfStack(stack), judge.Git(stack)
 		entry.LastBackupAt, entry.LastRehearsal = stackdata.LastBackup(s, name).GetAt(), stackdata.LastRehearsal(s, name)
 		requests.AddQuota(ctx, s, entry)
 		res.Stacks = append(res.Stacks, entry)
@@ -125,7 +125,7 @@ func (h *Handler) GetStack(ctx context.Context, req *warrenv1.GetStackRequest) (
 		return nil, err
 	}
 	judge := condition.New(s, time.Now())
-	entry := &warrenv1.StackEntry{Stack: stack, Services: stackProgress(judge, req.GetName()), Condition: judge.OfStack(stack)}
+	entry := &warrenv1.StackEntry{Stack: stack, Services: stackProgress(judge, req.GetName()), Condition: judge.OfStack(stack), Git: judge.Git(stack)}
 	entry.LastBackupAt, entry.LastRehearsal = stackdata.LastBackup(s, req.GetName()).GetAt(), stackdata.LastRehearsal(s, req.GetName())
 	entry.ServiceCount = uint32(len(entry.GetServices()))
 	for _, e := range entry.GetServices() {

@@ -71,7 +71,7 @@ func (h *Handler) plan(ctx context.Context, s state.Snapshot, t *state.Transacti
 		return nil, err
 	}
 	p := &stackPlan{deployment: d, handler: h, before: s, transaction: t, newValues: map[specs.SecretVersion]stackValue{}, content: &warrenv1.StackSpec{
-		ExternalVolumes: d.spec.GetExternalVolumes(), ReplicasInFiles: d.spec.GetReplicasInFiles(),
+		ExternalVolumes: d.spec.GetExternalVolumes(), ReplicasInFiles: d.spec.GetReplicasInFiles(), UnmirroredVolumes: d.spec.GetUnmirroredVolumes(),
 	}}
 	p.touched = map[state.Key]bool{}
 	if c := stackcopy.Of(s, d.stack); c != nil && d.saved == nil { // saved content is isolated already
@@ -136,6 +136,9 @@ func (h *Handler) plan(ctx context.Context, s state.Snapshot, t *state.Transacti
 	p.warnOfSharing()
 	p.link()
 	p.record(ctx)
+	if err := p.recordCommit(); err != nil {
+		return nil, err
+	}
 	return p, p.findReplacedTasks()
 }
 

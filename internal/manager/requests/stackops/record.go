@@ -34,7 +34,7 @@ func (p *stackPlan) record(ctx context.Context) {
 	slices.SortFunc(p.content.GetSecrets(), func(a, b *warrenv1.StackSecret) int {
 		return cmp.Or(cmp.Compare(a.GetSpec().GetKind(), b.GetSpec().GetKind()), cmp.Compare(a.GetSpec().GetName(), b.GetSpec().GetName()))
 	})
-	same := current != nil && sameContent(current.GetSpec(), p.content)
+	same := current != nil && sameContent(current.GetSpec(), p.content) && !p.needsOwnDeploy(current)
 	if continues && !same || same && p.transaction.Len() > 0 {
 		state.Update(p.transaction, current, func(after *warrenv1.StackDeploy) {
 			if p.repeat(after); !same {
@@ -55,7 +55,7 @@ func (p *stackPlan) record(ctx context.Context) {
 	p.transaction.Create(&warrenv1.StackDeploy{
 		Meta: &warrenv1.Meta{Id: state.StackDeployID(name, number)}, Stack: name, Number: number,
 		Spec: p.content, By: caller.From(ctx).Name, RollbackOf: p.rollbackOf, InParts: p.part,
-		Pending: p.revisions(), Changes: p.changeNumbers(),
+		Pending: p.revisions(), Changes: p.changeNumbers(), Commit: p.commit,
 	})
 	if p.stack == nil {
 		p.stack = &warrenv1.Stack{Meta: &warrenv1.Meta{Id: name}, Deploy: number}
@@ -98,6 +98,7 @@ func sameContent(a, b *warrenv1.StackSpec) bool {
 	return slices.EqualFunc(a.GetServices(), b.GetServices(), services) && slices.EqualFunc(a.GetNetworks(), b.GetNetworks(), equal) &&
 		slices.EqualFunc(a.GetVolumes(), b.GetVolumes(), equal) && slices.EqualFunc(a.GetSecrets(), b.GetSecrets(), equal) &&
 		slices.EqualFunc(a.GetSchedules(), b.GetSchedules(), equal) && slices.Equal(a.GetExternalVolumes(), b.GetExternalVolumes()) &&
+		slices.Equal(a.GetUnmirroredVolumes(), b.GetUnmirroredVolumes()) &&
 		(len(a.GetReplicasInFiles()) == 0 || len(b.GetReplicasInFiles()) == 0 || maps.Equal(a.GetReplicasInFiles(), b.GetReplicasInFiles()))
 }
 

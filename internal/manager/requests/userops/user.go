@@ -5,6 +5,7 @@ import (
 	"crypto/subtle"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -14,6 +15,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/trust/authority"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/trust/caller"
 	"github.com/cuemby/warren/internal/trust/pki"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -83,7 +85,7 @@ func (h *Handler) DeleteUser(ctx context.Context, req *warrenv1.DeleteUserReques
 
 func remove(s state.Snapshot, t *state.Transaction, _ requests.Call, req *warrenv1.DeleteUserRequest) (*warrenv1.DeleteUserResponse, error) {
 	user := s.User(req.GetName())
-	if user == nil {
+	if user == nil || strings.HasPrefix(req.GetName(), specs.GitUserPrefix) {
 		return nil, refusal.Errorf(refusal.Missing, "no user is named %q: list them with `warrenctl user ls`", req.GetName())
 	}
 	t.Delete(user)

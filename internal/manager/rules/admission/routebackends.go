@@ -32,6 +32,11 @@ func resolveRoutes(s state.Snapshot, before, spec *warrenv1.ServiceSpec) (*warre
 			r.untrusted[stack] = true
 		}
 	}
+	for stack := range s.Stacks() {
+		if stack.GetFollow() != nil {
+			r.untrusted[stack.GetMeta().GetId()] = true
+		}
+	}
 	var broken problems
 	for i, route := range spec.GetRoutes() {
 		at := fmt.Sprintf("routes[%d]", i)

@@ -12,13 +12,17 @@ import (
 )
 
 // OfStack returns the condition of a stack: that of its worst service. But a stack is only degraded
-// while one of its other services works, or if only the last run of one of its schedules has failed.
+// while one of its other services works, or if only the last run of one of its schedules, or its
+// newest commit, has failed.
 func (s Judge) OfStack(stack *warrenv1.Stack) *warrenv1.Condition {
-	c := s.ofServices(stack)
+	c := s.OfServices(stack)
 	if specs.IsProblem(c.GetState()) || stack.GetRemoving() {
 		return c
 	}
-	if failed := s.failedSchedules(stack); len(failed) > 0 {
+	_, _, from := GitProblem(stack.GetFollow())
+	s.validUntil(c, from)
+	git := slices.DeleteFunc(s.gitCauses(stack), func(c cause) bool { return c.state != Degraded && c.state != Changing })
+	if failed := append(git, s.failedSchedules(stack)...); len(failed) > 0 {
 		degraded := s.fromCauses(failed, time.Time{})
 		degraded.ValidUntil = c.GetValidUntil()
 		return degraded
@@ -41,8 +45,8 @@ func (s Judge) failedSchedules(stack *warrenv1.Stack) (all causes) {
 	return all
 }
 
-// ofServices returns the condition that its services give a stack.
-func (s Judge) ofServices(stack *warrenv1.Stack) *warrenv1.Condition {
+// OfServices returns the condition that its services give a stack.
+func (s Judge) OfServices(stack *warrenv1.Stack) *warrenv1.Condition {
 	changed := stack.GetMeta().GetUpdatedAt().AsTime()
 	services := s.servicesOf(stack)
 	if stack.GetRemoving() {
@@ -81,6 +85,7 @@ func (s Judge) ExplainStack(stack *warrenv1.Stack) *warrenv1.ExplainResponse {
 		Wanted: fmt.Sprintf("%s, deploy %d", texts.Plural(len(services), "service"), stack.GetDeploy()),
 	}
 	res.Wanted += texts.WithPrefix(", as an isolated copy of ", stack.GetCopy().GetOriginal())
+	res.Wanted += texts.WithPrefix(", from branch ", stack.GetFollow().GetSource().GetBranch())
 	slices.SortFunc(services, func(a, b *warrenv1.Service) int {
 		return cmp.Or(s.compare(b, a), cmp.Compare(a.GetSpec().GetName(), b.GetSpec().GetName()))
 	})
@@ -114,9 +119,10 @@ func (s Judge) ExplainStack(stack *warrenv1.Stack) *warrenv1.ExplainResponse {
 			c.Objects, c.Count = nil, 0
 		}
 	}
-	res.Causes = slices.Concat(restoreCauses(stack).list(), res.GetCauses(), s.failedSchedules(stack).list(),
+	res.Causes = slices.Concat(restoreCauses(stack).list(), res.GetCauses(), s.gitCauses(stack).list(), s.failedSchedules(stack).list(),
 		s.backupNotes(name).list(), rollbacks.list())
 	res.Actual = fmt.Sprintf("%d of %d work", working, len(services)) + texts.WithPrefix("; ", s.BackupAge(name))
+	res.Actual += texts.WithPrefix("; runs commit ", specs.DescribeCommit(s.Git(stack).GetRunning()))
 	return res
 }
 

@@ -13,7 +13,12 @@ func (a *Authority) AddressKey(node, other string) ([]byte, error) {
 	if !ok {
 		return nil, errNoKey
 	}
+	return k.Derive(fmt.Sprintf("warren floating addresses\x00%s\x00%s", min(node, other), max(node, other))), nil
+}
+
+// Derive returns a key of 32 bytes for one purpose. All managers get the same key, so it is not stored.
+func (k Key) Derive(purpose string) []byte {
 	mac := hmac.New(sha256.New, k.secret)
-	fmt.Fprintf(mac, "warren floating addresses\x00%s\x00%s", min(node, other), max(node, other))
-	return mac.Sum(nil), nil
+	mac.Write([]byte(purpose))
+	return mac.Sum(nil)
 }

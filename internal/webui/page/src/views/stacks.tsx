@@ -9,6 +9,7 @@ import { conditionColumn, isProblem, problemsFirst, Status, stateWord } from "..
 import { Events, useChanges } from "../events.tsx";
 import type { StackCopy } from "../gen/warren/v1/copy_pb.ts";
 import { EventObject } from "../gen/warren/v1/event_pb.ts";
+import { type GitCommit, GitState, type GitStatus } from "../gen/warren/v1/git_pb.ts";
 import { ServiceKind } from "../gen/warren/v1/overview_pb.ts";
 import { ServiceSpecSchema } from "../gen/warren/v1/service_pb.ts";
 import { type StackDeploy, type StackEntry, StackService, type StackSpec } from "../gen/warren/v1/stack_pb.ts";
@@ -49,6 +50,24 @@ function LastRehearsal({ run }: { run: StackEntry["lastRehearsal"] }) {
 	) : null;
 }
 
+const commitText = (c: GitCommit) => `${c.id.slice(0, 7)} (${c.author}: ${c.subject})`;
+
+const Commit = ({ git }: { git: GitStatus | undefined }) =>
+	git ? (
+		<span title={git.message}>
+			{git.running?.id.slice(0, 7)}
+			{git.state === GitState.FAILED && ` (${git.newest?.id.slice(0, 7)} failed)`}
+			{git.state !== GitState.FAILED && git.state !== GitState.DEPLOYED && ` (${GitState[git.state].toLowerCase()})`}
+		</span>
+	) : null;
+
+const Following = ({ git }: { git: GitStatus }) => (
+	<p class="quiet">
+		Follows branch {git.source?.branch} of {git.source?.url}: {git.message}.
+		{git.running && git.state !== GitState.DEPLOYED && ` Running commit: ${commitText(git.running)}.`}
+	</p>
+);
+
 export function Stacks() {
 	const load = () =>
 		all(
@@ -79,6 +98,7 @@ export function Stacks() {
 								sort: (s) => millis(s.lastBackupAt),
 								number: true,
 							},
+							{ name: "Commit", cell: (s) => <Commit git={s.git} /> },
 							{ name: "Copy of", cell: (s) => <CopyOf copy={s.stack?.copy} /> },
 							{
 								name: "Changed",
@@ -107,6 +127,7 @@ export function StackPage({ name }: { name: string }) {
 		<Page title={name} kind="Stack">
 			<Status of={condition && { ...condition, affected: [] }} />
 			<ServiceTable services={servicesOf(name)} empty={`The stack ${name} has no services.`} name="services" />
+			{stack?.git && <Following git={stack.git} />}
 			{stack?.copy ? (
 				<p class="quiet">
 					Isolated copy of <CopyOf copy={stack.copy} />
@@ -140,11 +161,13 @@ function Deploy({ deploy: d, before, current }: { deploy: StackDeploy; before?: 
 	return (
 		<li>
 			<h3>
-				Deploy {String(d.number)} {current && <Badge tone="good">current</Badge>}
+				Deploy {String(d.number)} {current && <Badge tone="good">current</Badge>}{" "}
+				{d.failures.length > 0 && <Badge tone="bad">failed</Badge>}
 			</h3>
 			<p class="quiet">
 				<Age of={d.meta?.createdAt} /> ago by {d.by}
 				{d.rollbackOf > 0 && `, with the content of deploy ${d.rollbackOf}`}
+				{d.commit && `, commit ${commitText(d.commit)}`}
 			</p>
 			{before && <Changes stack={d.stack} before={changed(before.spec, d.spec)} after={changed(d.spec, before.spec)} />}
 			{!current && (
