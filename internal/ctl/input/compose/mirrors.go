@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -66,6 +67,7 @@ func (c *converter) mirrorSize(key string, v types.VolumeConfig) int64 {
 	case !chosen:
 		return c.defaultMirrorSize(key, v)
 	case !mirrored: // mirrored: ${MIRRORED} lets one file serve clusters with and without mirrors
+		c.stack.Spec.UnmirroredVolumes = append(c.stack.Spec.UnmirroredVolumes, v.Name)
 	case notSize != nil:
 		wrong("size", "%s", notSize)
 	case size == 0:
@@ -86,6 +88,9 @@ func (c *converter) mirrorSize(key string, v types.VolumeConfig) int64 {
 func (c *converter) topMirror() {
 	key, given := c.root.at("x-warren", "mirrored"), c.root.at("x-warren", "size")
 	if key == nil {
+		if meant := cmp.Or(c.root.at("x-warren", "mirror"), given); meant != nil {
+			c.note(meant.Position, "mirrored", "the volumes are not mirrored: write for example %s", mirrorExample)
+		}
 		return
 	}
 	var size specflags.DiskSize

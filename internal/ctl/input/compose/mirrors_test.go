@@ -95,6 +95,7 @@ func TestComposeMirrorsAllVolumes(t *testing.T) {
 	// Version 0.4.0 has deployed these files.
 	for settings, want := range map[string]string{
 		`{mirrored: true}`: "need a size", `{mirrored: true, size: 1K}`: "choose a size", `{mirrored: [a], size: 1G}`: "true or false",
+		`{mirror: true}`: "not mirrored", `{size: 1G}`: "not mirrored",
 	} {
 		stack := load(t, write(t, map[string]string{"compose.yaml": "x-warren: " + settings + "\n" + withVolume + "{}"}))
 		if notes := fmt.Sprintf("%#v", stack.Notes); !strings.Contains(notes, want) || stack.Spec.GetMirroredBytes() != 0 {

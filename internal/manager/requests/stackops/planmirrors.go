@@ -100,13 +100,10 @@ func (p *stackPlan) planMirroredFolders(created []*warrenv1.Volume) {
 // planMirrors chooses the nodes for the new mirrored volumes. It runs after the services are planned,
 // because the choice depends on their placement, and on the other volumes that they mount.
 func (p *stackPlan) planMirrors() error {
-	for _, n := range p.newMirrors {
+	for i, n := range p.newMirrors {
 		m, err := mirroring.Plan(p.next, n.volume, nil)
 		if err != nil {
-			if err := p.refuseError(n.path, err); err != nil {
-				return err
-			}
-			continue
+			return p.refuseError(n.path, mirroring.AfterOthers(err, i)) // the other volumes would mostly repeat it
 		}
 		for _, warning := range mirroring.Warnings(p.next, m) {
 			if !slices.Contains(p.warnings, warning) {

@@ -205,6 +205,12 @@ func (c *conversion) watch(ctx context.Context, plain *warrenv1.VolumeCopy, fail
 		s := h.Store.Snapshot()
 		m := s.Mirror(id)
 		problem, writer := m.GetStatus().GetProblems()[node], m.GetRecord().GetWriter().GetNodeId()
+		troubled := node
+		if problem == "" && !h.Mirrors.Of(id)[node].GetPrimary() { // the writer may wait for the second copy
+			if peer := m.GetRecord().GetPeer().GetNodeId(); m.GetStatus().GetProblems()[peer] != "" {
+				troubled, problem = peer, m.GetStatus().GetProblems()[peer]
+			}
+		}
 		switch {
 		case s.Volume(id).GetSpec().GetMirrored():
 			return
@@ -226,7 +232,7 @@ func (c *conversion) watch(ctx context.Context, plain *warrenv1.VolumeCopy, fail
 		case <-changed:
 		case <-deadline.C:
 			if problem != "" || !h.Mirrors.Of(id)[node].GetPrimary() {
-				fail(refusal.NotPossible("node %s cannot create its copy: %s", host,
+				fail(refusal.NotPossible("node %s cannot create its copy: %s", s.Hostname(troubled),
 					cmp.Or(problem, "`journalctl -u warren-mirror` on the node shows why")))
 			}
 		case <-ctx.Done():

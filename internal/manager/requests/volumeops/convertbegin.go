@@ -29,7 +29,7 @@ func (c *conversion) begin(s state.Snapshot, t *state.Transaction) (err error) {
 			}
 		}
 		if err := c.beginVolume(next, t, req); err != nil {
-			return err
+			return mirroring.AfterOthers(err, i)
 		}
 	}
 	return nil

@@ -81,6 +81,9 @@ func (h *Handler) planStack(ctx context.Context, req *warrenv1.MirrorStackReques
 		if v.GetUnchanged() && given != 0 && specs.MirrorSize(given) != v.GetSizeBytes() {
 			return nil, nil, refusal.NotPossible("volume %s is mirrored already: `warrenctl volume mirror %[1]s --size SIZE` enlarges it", v.GetName())
 		}
+		if v.GetUnchanged() && req.GetSizeBytes() > v.GetSizeBytes() {
+			plan.LeftOut = append(plan.LeftOut, fmt.Sprintf("volume %s keeps its size: `warrenctl volume mirror %[1]s --size SIZE` enlarges it", v.GetName()))
+		}
 		if v.GetUnchanged() {
 			continue
 		}
@@ -149,6 +152,8 @@ func whyLeftOut(s state.Snapshot, stack string, volume *warrenv1.Volume) string 
 		return err.Error()
 	case !requests.InStack(volume.GetSpec(), stack):
 		return fmt.Sprintf("volume %s does not belong to the stack: mirror it with "+alone, name)
+	case slices.Contains(s.StackDeploy(stack, s.Stack(stack).GetDeploy()).GetSpec().GetUnmirroredVolumes(), name):
+		return fmt.Sprintf("volume %s has mirrored: false in the Compose file: to mirror it anyway, run "+alone, name)
 	case mirroring.PerReplica(s, name):
 		return fmt.Sprintf("volume %s belongs to one of several replicas, which must not all stop at once: "+
 			"if the program does not replicate its data, mirror the volume of each replica, as in "+alone, name)

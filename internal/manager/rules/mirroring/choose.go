@@ -68,7 +68,7 @@ func unfit(s state.Snapshot, n *warrenv1.Node, size int64) string {
 // or "".
 func lacksRoom(s state.Snapshot, n *warrenv1.Node, size int64) string {
 	if free := freeBytes(s, n); free < size+size/metadataShare {
-		return fmt.Sprintf("it has room for %s, and needs more than %s (choose a smaller size, or free disk space)",
+		return fmt.Sprintf("it has room for %s, and needs more than %s (choose a smaller size, or free disk space and wait a minute)",
 			units.BytesSize(float64(free)), units.BytesSize(float64(size)))
 	}
 	return ""

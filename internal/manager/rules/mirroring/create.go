@@ -2,6 +2,7 @@ package mirroring
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -220,4 +221,13 @@ func whyNone(s state.Snapshot, size int64, without ...string) string {
 		parts = append(parts, strings.Join(names, ", ")+": "+why)
 	}
 	return strings.Join(parts, "; ")
+}
+
+// AfterOthers explains the refusal of a volume for which a request has already planned other volumes. The
+// free space that the refusal names excludes theirs.
+func AfterOthers(err error, others int) error {
+	if refused, is := errors.AsType[*refusal.Error](err); is && others > 0 {
+		return refusal.Errorf(refused.Kind, "after planning the space for %s: %v", texts.Plural(others, "other volume"), err)
+	}
+	return err
 }
