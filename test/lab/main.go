@@ -8,12 +8,16 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 
 	"github.com/cuemby/warren/test/cluster"
 	"github.com/cuemby/warren/test/lab/holder"
+	"github.com/cuemby/warren/test/machine"
+	"github.com/cuemby/warren/test/mirrored"
 )
 
 func main() {
@@ -24,11 +28,22 @@ func main() {
 		os.Exit(2)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	start := cluster.StartTrio
+	if strings.HasPrefix(*name, "mirrors") {
+		start = startWithGuests
+	}
 	fmt.Fprintln(os.Stderr, "lab: booting three machines")
-	err := holder.Hold(ctx, *name, "bin", cluster.StartTrio)
+	err := holder.Hold(ctx, *name, "bin", start)
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "lab:", err)
 		os.Exit(1)
 	}
+}
+
+// startWithGuests starts the cluster on which the stories of mirrored volumes run.
+func startWithGuests(ctx context.Context, lab *machine.Lab) error {
+	fmt.Fprintln(os.Stderr, "lab: the emulated nodes v1 and v2 need some minutes")
+	_, err := mirrored.StartIn(ctx, lab, mirrored.Options{PostgresScript: "test/image/postgres.sh", Log: io.Discard})
+	return err
 }

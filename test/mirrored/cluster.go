@@ -67,13 +67,23 @@ func Start(ctx context.Context, options Options) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
+	c, err := StartIn(ctx, lab, options)
+	if err != nil {
+		return nil, errors.Join(err, lab.Close())
+	}
+	return c, nil
+}
+
+// StartIn is like Start, for an empty lab that the caller has created.
+func StartIn(ctx context.Context, lab *machine.Lab, options Options) (*Cluster, error) {
 	c := &Cluster{Lab: lab, Image: lab.Registry() + "/postgres:15", journal: newJournal(ctx, options.Log)}
 	c.installer = fromBinaries{c}
 	if options.Packages != "" {
 		c.installer = fromPackages{c, options.Packages}
 	}
 	if err := c.start(ctx, options.PostgresScript); err != nil {
-		return nil, fmt.Errorf("start a cluster for mirrored volumes: %w", errors.Join(err, c.Close()))
+		c.journal.close()
+		return nil, fmt.Errorf("start a cluster for mirrored volumes: %w", err)
 	}
 	return c, nil
 }

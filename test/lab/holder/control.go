@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -38,6 +39,8 @@ func serve(ctx context.Context, listener net.Listener, lab *machine.Lab, remove 
 		defer busy.RUnlock()
 		if m, err := change(ctx, lab, r.FormValue("action"), r.FormValue("name")); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
+		} else if m.IsVM() { // "on" appends its command to these words
+			fmt.Fprintln(w, strings.Join(m.Command(ctx).Args, " "))
 		} else {
 			fmt.Fprintln(w, m.Leader())
 		}

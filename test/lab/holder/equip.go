@@ -28,7 +28,9 @@ func equip(ctx context.Context, lab *machine.Lab) error {
 	group.Go(func() error { return pushImages(equipping, lab) })
 	group.Go(func() error { return lab.StartS3(equipping, ".") })
 	for _, m := range lab.Machines() {
-		group.Go(func() error { return cluster.StartIngress(equipping, m) })
+		if m.Name() == "m1" || lab.Machine("v1") == nil { // beside emulated nodes, m2 and m3 are only managers
+			group.Go(func() error { return cluster.StartIngress(equipping, m) })
+		}
 	}
 	if err := group.Wait(); err != nil {
 		return err

@@ -36,7 +36,11 @@ func Hold(ctx context.Context, name, programs string, start func(context.Context
 		return err
 	}
 	defer func() { err = errors.Join(err, lab.Close()) }()
-	if err := lab.CopyPrograms(cluster.WithRestic(programs)...); err != nil {
+	names := cluster.WithRestic(programs)
+	if _, err := os.Stat(filepath.Join(programs, cluster.MirrorUnit)); err == nil { // the demo does not build it
+		names = append([]string{cluster.MirrorUnit}, names...)
+	}
+	if err := lab.CopyPrograms(names...); err != nil {
 		return fmt.Errorf("copy the binaries: %w", err)
 	}
 	if err := start(ctx, lab); err != nil {
