@@ -41,7 +41,8 @@ func checkQuotas(before, after state.Snapshot, changes []state.Change) error {
 				stack, err, copiesRemedy(after, stack))
 		}
 		if err := used.CheckVolumes(quota); err != nil && used.MirroredBytes > earlier.MirroredBytes {
-			return refusal.NotPossible("stack %s cannot use that much: %s: choose smaller sizes, or ask an admin to run `warrenctl stack quota %[1]s`", stack, err)
+			return refusal.NotPossible("stack %s cannot use that much: %s: mirror less data, "+
+				"or ask an admin to run `warrenctl stack quota %[1]s --mirrored-space SIZE`", stack, err)
 		}
 	}
 	return nil

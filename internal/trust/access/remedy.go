@@ -10,7 +10,7 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-var quotedCommand = regexp.MustCompile("`warrenctl ([a-z]+)( [a-z_.0-9-]+)?")
+var quotedCommand = regexp.MustCompile("`warrenctl ([a-z]+)( [a-z_.0-9-]+)?(?: [a-z_0-9-]+( --[a-z-]+))?")
 
 // WithWhomToAsk returns a remedy for a user with the given role. If the role may not run commands that
 // the remedy quotes, the result ends with who can run them.
@@ -22,6 +22,9 @@ func WithWhomToAsk(role warrenv1.Role, remedy string) string {
 	refused := map[string][]string{} // the commands, by who can run them
 	for _, m := range quotedCommand.FindAllStringSubmatch(remedy, -1) {
 		command := m[1] + m[2]
+		if RolesFor(command+m[3]) != nil { // a flag may need more rights than its command
+			command += m[3]
+		}
 		roles := RolesFor(command)
 		if roles == nil { // the second word may be the name of an object
 			command = m[1]

@@ -39,7 +39,7 @@ func (StackMirror) Help() string {
 
 func (c *StackMirror) request() (*warrenv1.MirrorStackRequest, error) {
 	req := &warrenv1.MirrorStackRequest{Stack: c.Stack, Sizes: map[string]int64{}, DryRun: true}
-	for _, flag := range c.Size {
+	for i, flag := range c.Size {
 		at := strings.LastIndex(flag, "=")
 		var size specflags.DiskSize
 		if err := size.UnmarshalText([]byte(flag[at+1:])); err != nil {
@@ -53,6 +53,8 @@ func (c *StackMirror) request() (*warrenv1.MirrorStackRequest, error) {
 			req.SizeBytes = int64(size)
 		case name == "":
 			return nil, failure.Usagef("--size %s: write SIZE or NAME=SIZE", flag)
+		case slices.ContainsFunc(c.Size[:i], func(earlier string) bool { return strings.HasPrefix(earlier, name+"=") && earlier != flag }):
+			return nil, failure.Usagef("--size names %s twice", name)
 		case strings.Contains(name, "/") && !strings.HasPrefix(name, "../") && !path.IsAbs(name):
 			req.Sizes["./"+path.Clean(name)] = int64(size)
 		default:

@@ -37,7 +37,7 @@ func (c *VolumeRepair) Run(ctx context.Context, s *command.Session) error {
 		return err
 	}
 	if plan.GetChecksFileSystem() {
-		s.Err.Printf("The tasks of volume %s stop while e2fsck runs on %s. It may delete damaged files.", c.Volume, plan.GetNode())
+		s.Err.Printf("The tasks of volume %s stop while e2fsck runs on %s. It may delete damaged files, so make a backup first.", c.Volume, plan.GetNode())
 	}
 	if different := plan.GetDifferentBytes(); different > 0 {
 		s.Err.Printf("The copies differ in %s. The data on %s replaces that of the second copy.", view.Memory(different), plan.GetNode())

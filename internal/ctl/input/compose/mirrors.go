@@ -87,21 +87,24 @@ func (c *converter) mirrorSize(key string, v types.VolumeConfig) int64 {
 // warnings, because earlier versions ignored these keys.
 func (c *converter) topMirror() {
 	key, given := c.root.at("x-warren", "mirrored"), c.root.at("x-warren", "size")
+	warn := func(at *entry, why string) {
+		c.addNote(Note{Position: at.Position, Key: "mirrored", Text: "the volumes are not mirrored: " + why, Warning: true})
+	}
 	if key == nil {
 		if meant := cmp.Or(c.root.at("x-warren", "mirror"), given); meant != nil {
-			c.note(meant.Position, "mirrored", "the volumes are not mirrored: write for example %s", mirrorExample)
+			warn(meant, "the key mirrored is missing; write for example "+mirrorExample)
 		}
 		return
 	}
 	var size specflags.DiskSize
 	switch mirrored, notBool := strconv.ParseBool(key.text()); {
 	case notBool != nil:
-		c.note(key.Position, "mirrored", "the volumes are not mirrored, because mirrored must be true or false")
+		warn(key, "mirrored must be true or false")
 	case !mirrored:
 	case given == nil || size.UnmarshalText([]byte(given.text())) != nil || size == 0:
-		c.note(key.Position, "mirrored", "the volumes are not mirrored, because they need a size: write for example %s", mirrorExample)
+		warn(cmp.Or(given, key), "they need a size with a unit; write for example "+mirrorExample)
 	case specs.CheckMirrorSize(int64(size)) != "":
-		c.note(given.Position, "size", "the volumes are not mirrored: %s", specs.CheckMirrorSize(int64(size)))
+		warn(given, specs.CheckMirrorSize(int64(size)))
 	default:
 		c.stack.Spec.MirroredBytes, c.stack.fields["spec.mirrored_bytes"] = int64(size), key.Position
 	}

@@ -153,7 +153,8 @@ func (c *check) mirrorProposal(data *warrenv1.VolumeCopy) string {
 		proposal = "to keep it available, mirror the data of its stack: `warrenctl stack mirror " + stack + "`"
 	}
 	if s.Node(data.GetNodeId()).GetFacts().GetMirrors().GetMissing() != "" {
-		proposal += "; two nodes need DRBD for this: `warrenctl machine add --mirror root@HOST1 root@HOST2`"
+		host := texts.ShellWord(s.Hostname(data.GetNodeId()))
+		proposal += "; " + host + " lacks DRBD, which it and a second node need for this: `warrenctl machine add --mirror root@" + host + "`"
 	}
 	if c.voters() < 3 {
 		proposal += " (a takeover needs three managers)"

@@ -62,7 +62,7 @@ func (c *conversion) beginVolume(s state.Snapshot, t *state.Transaction, req *wa
 		return err
 	}
 	if err := mirroring.Fits(s, s.Node(writer), size); err != nil {
-		return refusal.NotPossible("%v; or first move the data to another node: `warrenctl volume move %s --to NODE`", err, name)
+		return refusal.NotPossible("%v; if another node is suitable, first move the data there: `warrenctl volume move %s --to NODE`", err, name)
 	}
 	m, err := mirroring.New(s, volume, size, writer, cmp.Or(peer, c.choosePeer(s, plain, size)), c.hold.hold.GetId())
 	if err != nil {
@@ -104,8 +104,9 @@ func checkMirrorable(s state.Snapshot, volume *warrenv1.Volume) error {
 		return err
 	}
 	if copies, hosts := usableCopies(s, volume); len(copies) > 1 {
-		return refusal.NotPossible("volume %s has different copies on %s, but a mirrored volume has the same data on all nodes: "+
-			"delete all copies but one with `warrenctl volume rm %[1]s --node NODE`", name, strings.Join(hosts, ", "))
+		return refusal.NotPossible("volume %s has separate copies on %s, but a mirrored volume has the same data on all nodes: "+
+			"back them up, remove the services that use them, delete all copies but one with `warrenctl volume rm %[1]s --node NODE`, "+
+			"and deploy again", name, strings.Join(hosts, ", "))
 	}
 	return nil
 }

@@ -28,8 +28,9 @@ import (
 
 const (
 	// While the tasks run, a move copies the latest changes of their files in several passes. It
-	// stops the tasks when a pass has taken less than shortPass, or after maxPasses passes, because
-	// some tasks change files faster than they can be copied.
+	// stops the tasks when a pass has taken less than shortPass, or after maxPasses passes. It also
+	// does so if a pass was hardly faster than the previous one: the tasks change files faster than
+	// they can be copied, or the node is overloaded.
 	shortPass = time.Second
 	maxPasses = 6
 	// startTimeout limits how long a move waits for the tasks on the new node.
@@ -312,6 +313,7 @@ func (m *volumeMove) pass(ctx context.Context, t *volumeTransfer, phase warrenv1
 // copyWhileRunning copies all files while the tasks run. Then it copies the latest changes again
 // and again, until few changes are left.
 func (m *volumeMove) copyWhileRunning(ctx context.Context) error {
+	var previous time.Duration
 	for pass := range maxPasses {
 		began := time.Now()
 		for _, t := range m.transfers {
@@ -324,9 +326,11 @@ func (m *volumeMove) copyWhileRunning(ctx context.Context) error {
 				return err
 			}
 		}
-		if time.Since(began) < shortPass {
+		took := time.Since(began)
+		if took < shortPass || pass > 0 && took > previous*3/4 {
 			return nil
 		}
+		previous = took
 	}
 	return nil
 }

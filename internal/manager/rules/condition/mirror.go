@@ -51,7 +51,12 @@ func (s Judge) absence(node string) string {
 // actualOfMirror says where the copies of a mirrored volume are.
 func (s Judge) actualOfMirror(m *warrenv1.Mirror) string {
 	r := mirrorwire.Record(m.GetRecord())
-	text := texts.Enum(s.MirrorState(m)) + "; writer on " + s.NodeName(r.Writer.Node)
+	state := s.MirrorState(m)
+	word := texts.Enum(state)
+	if state == warrenv1.MirrorState_MIRROR_STATE_HEALTHY && (m.GetStatus().GetFileSystemErrors() || m.GetStatus().GetCopiesDiffer()) {
+		word = "damaged"
+	}
+	text := word + "; writer on " + s.NodeName(r.Writer.Node)
 	switch {
 	case r.Peer.Node == "":
 		return text + ", no second copy"
