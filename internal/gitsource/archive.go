@@ -19,7 +19,7 @@ const (
 	MaxFiles = 20_000
 )
 
-var errTooLarge = fmt.Errorf("the fetched files are limited to %d MiB and %d files: name only the stack's folders with --path",
+var errTooLarge = fmt.Errorf("the fetched files are limited to %d MiB and %d files: choose smaller folders with --path",
 	MaxBytes>>20, MaxFiles)
 
 // lackKey is the PAX record that says why the archive lacks the content of a path.
@@ -53,8 +53,11 @@ func (c clone) list() (all []entry, err error) {
 			return err
 		}
 		all, size = append(all, entry{h, local}), size+h.Size
-		if len(all) > MaxFiles || size > MaxBytes {
-			return refusedError{errTooLarge}
+		switch {
+		case len(all) > MaxFiles:
+			return refusedError{fmt.Errorf("the commit has too many files: %w", errTooLarge)}
+		case size > MaxBytes:
+			return refusedError{fmt.Errorf("the commit's files are too large: %w", errTooLarge)}
 		}
 		return err
 	})
@@ -69,7 +72,7 @@ func describe(local, name string, info fs.FileInfo) (*tar.Header, error) {
 			return nil, err
 		}
 		// Git has no other empty folders.
-		return Lacking(name, "is a submodule, which Warren does not fetch: commit its files, or put them into an image"), nil
+		return Lacking(name, "is a submodule or part of one, which Warren does not fetch: commit its files, or put them into an image"), nil
 	case info.Mode()&fs.ModeSymlink != 0:
 		target, err := os.Readlink(local)
 		return &tar.Header{Typeflag: tar.TypeSymlink, Name: name, Linkname: target}, err

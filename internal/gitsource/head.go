@@ -126,6 +126,8 @@ func findHead(refs io.Reader, branch string) (Head, error) {
 		switch m := refLine.FindStringSubmatch(line); {
 		case m != nil && m[2] == branch:
 			return Head{branch, m[1]}, nil
+		case strings.HasSuffix(line, " refs/tags/"+branch+"\n"): // servers list the branches before the tags
+			return Head{}, fmt.Errorf("%s is a tag, but a stack can follow only a branch: choose one with --branch", branch)
 		case strings.HasPrefix(line, "ERR "):
 			return Head{}, &DeniedError{brief(line[4:])}
 		case line != "" || strings.HasPrefix(previous, "# service="): // over HTTP, an empty packet ends this heading

@@ -50,7 +50,8 @@ func TestFindHead(t *testing.T) {
 	for _, c := range []struct{ refs, branch, want string }{
 		{someRefs, "", "{main " + idA},
 		{someRefs, "main-2", idB},
-		{someRefs, "v1", "has no branch v1"},
+		{someRefs, "v1", "v1 is a tag"},
+		{someRefs, "v2", "has no branch v2"},
 		{someRefs[:20], "main", "unexpected EOF"},
 		{"0000", "", "no default branch"},
 		{"<html>", "main", "not answer like a Git server"},

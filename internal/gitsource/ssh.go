@@ -5,9 +5,12 @@ import (
 	"context"
 	"crypto/ed25519"
 	"errors"
+	"fmt"
 	"io"
 	"net"
+	"regexp"
 	"strings"
+	"unicode"
 
 	"golang.org/x/crypto/ssh"
 
@@ -18,6 +21,9 @@ import (
 var hostKeyTypes = []string{
 	ssh.KeyAlgoED25519, ssh.KeyAlgoECDSA256, ssh.KeyAlgoECDSA384, ssh.KeyAlgoECDSA521, ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256,
 }
+
+// portInPath matches a port in Git's short form of a URL, where it is the start of the path instead.
+var portInPath = regexp.MustCompile(`^\d{2,5}/`)
 
 // PublicKey returns the public key for an Ed25519 seed, as a line of the file authorized_keys.
 func PublicKey(seed []byte, comment string) string {
@@ -36,7 +42,9 @@ func (r Remote) uploadPack(ctx context.Context, protocol string, in io.Reader, o
 		return err
 	}
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address.HostPort)
-	if err != nil {
+	if port := portInPath.FindString(address.Path); err != nil && port != "" {
+		return fmt.Errorf("%s; for the port %s, write the URL as ssh://USER@HOST:PORT/PATH", err.Error(), strings.TrimSuffix(port, "/"))
+	} else if err != nil {
 		return err
 	}
 	defer conn.Close()
@@ -90,5 +98,11 @@ func (b *firstBytes) Write(p []byte) (int, error) {
 // brief makes a text from a server or a commit safe to store and to print.
 func brief(text string) string {
 	line := strings.Join(strings.Fields(strings.ToValidUTF8(text, "?")), " ")
-	return texts.Shorten(texts.Clean(line, false), 300)
+	line = strings.Map(func(r rune) rune {
+		if unicode.Is(unicode.Bidi_Control, r) { // it could reverse the rest of a message
+			return -1
+		}
+		return r
+	}, texts.Clean(line, false))
+	return texts.Shorten(line, 300)
 }

@@ -15,8 +15,11 @@ func ShortCommit(c *warrenv1.GitCommit) string { return fmt.Sprintf("%.7s", c.Ge
 
 // DescribeCommit returns a text such as "3f2a9c1 (Anna: Add a cache)", or "" for nil.
 func DescribeCommit(c *warrenv1.GitCommit) string {
-	if c.GetAuthor() == "" {
+	switch {
+	case c.GetAuthor() == "":
 		return ShortCommit(c)
+	case c.GetSubject() == "":
+		return fmt.Sprintf("%s (%s)", ShortCommit(c), c.GetAuthor())
 	}
 	return fmt.Sprintf("%s (%s: %s)", ShortCommit(c), c.GetAuthor(), c.GetSubject())
 }

@@ -279,9 +279,7 @@ func (x *GitCommit) GetSubject() string {
 type StackFollow struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Source *GitSource             `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
-	// The token for HTTPS, encrypted with the cluster's key for this stack and URL.
-	Sealed []byte `protobuf:"bytes,2,opt,name=sealed,proto3" json:"sealed,omitempty"`
-	Paused bool   `protobuf:"varint,3,opt,name=paused,proto3" json:"paused,omitempty"`
+	Paused bool                   `protobuf:"varint,3,opt,name=paused,proto3" json:"paused,omitempty"`
 	// The last commit that was deployed, whatever its result.
 	Deployed *GitCommit `protobuf:"bytes,4,opt,name=deployed,proto3" json:"deployed,omitempty"`
 	// The number of the deploy that has the content of this commit.
@@ -330,13 +328,6 @@ func (*StackFollow) Descriptor() ([]byte, []int) {
 func (x *StackFollow) GetSource() *GitSource {
 	if x != nil {
 		return x.Source
-	}
-	return nil
-}
-
-func (x *StackFollow) GetSealed() []byte {
-	if x != nil {
-		return x.Sealed
 	}
 	return nil
 }
@@ -1136,10 +1127,9 @@ const file_warren_v1_git_proto_rawDesc = "" +
 	"\tGitCommit\x12\x16\n" +
 	"\x02id\x18\x01 \x01(\tB\x06ҥ\x19\x02\b\x05R\x02id\x12\x1e\n" +
 	"\x06author\x18\x02 \x01(\tB\x06ҥ\x19\x02\b\x05R\x06author\x12 \n" +
-	"\asubject\x18\x03 \x01(\tB\x06ҥ\x19\x02\b\x05R\asubject\"\x9b\x03\n" +
+	"\asubject\x18\x03 \x01(\tB\x06ҥ\x19\x02\b\x05R\asubject\"\xf8\x02\n" +
 	"\vStackFollow\x124\n" +
-	"\x06source\x18\x01 \x01(\v2\x14.warren.v1.GitSourceB\x06ҥ\x19\x02\b\x05R\x06source\x12!\n" +
-	"\x06sealed\x18\x02 \x01(\fB\tҥ\x19\x02\b\x05\x80\x01\x01R\x06sealed\x12\x1e\n" +
+	"\x06source\x18\x01 \x01(\v2\x14.warren.v1.GitSourceB\x06ҥ\x19\x02\b\x05R\x06source\x12\x1e\n" +
 	"\x06paused\x18\x03 \x01(\bB\x06ҥ\x19\x02\b\x05R\x06paused\x128\n" +
 	"\bdeployed\x18\x04 \x01(\v2\x14.warren.v1.GitCommitB\x06ҥ\x19\x02\b\x05R\bdeployed\x12\x1e\n" +
 	"\x06deploy\x18\x05 \x01(\x04B\x06ҥ\x19\x02\b\x05R\x06deploy\x12\x1e\n" +

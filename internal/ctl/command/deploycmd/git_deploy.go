@@ -1,15 +1,11 @@
 package deploycmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -77,15 +73,11 @@ func (d *commitDeploy) deploy(ctx context.Context, s *command.Session) error {
 	c := &StackDeploy{Stack: d.Stack, Prune: d.Source.GetPrune(), DryRun: d.DryRun, Output: "text"}
 	c.ResolveImage, c.Detach = "changed", true // a moved tag restarts nothing
 	stack, err := compose.Load(ctx, compose.Options{
-		Name: d.Stack, Dir: d.dir(), Env: []string{"WARREN_COMMIT=" + d.Commit}, FromGit: true,
+		Name: d.Stack, Dir: d.dir(), Env: []string{"WARREN_COMMIT=" + d.Commit}, FromGit: true, Unavailable: d.unavailable,
 		Files: d.Source.GetComposeFiles(), EnvFiles: d.Source.GetEnvFiles(), Profiles: d.Source.GetProfiles(), Ignore: d.Source.GetIgnore(),
 	})
 	if err != nil {
-		// The reader only knows that a file does not exist.
-		named := d.lacks(func(path string) bool {
-			return strings.Contains(err.Error(), filepath.Base(path)) || d.isVariables(path)
-		})
-		return errors.Join(named, composeProblems(err))
+		return composeProblems(err)
 	}
 	printNotes(s, stack, false)
 	if err := d.checkFiles(stack); err != nil {
@@ -98,45 +90,6 @@ func (d *commitDeploy) deploy(ctx context.Context, s *command.Session) error {
 	c.sender.withoutOwners = true
 	return c.apply(ctx, s, stack)
 }
-
-// lacks returns an error about the first used path whose content is not available, or nil.
-func (d *commitDeploy) lacks(used func(path string) bool) error {
-	for _, name := range slices.Sorted(maps.Keys(d.lacking)) {
-		if used(filepath.Join(d.top, name)) {
-			return fmt.Errorf("%s %s", name, d.lacking[name])
-		}
-	}
-	return nil
-}
-
-// isVariables reports whether a path is the file .env, which the reader would skip if it is missing.
-func (d *commitDeploy) isVariables(path string) bool {
-	first := cmp.Or(d.Source.GetComposeFiles()...)
-	return len(d.Source.GetEnvFiles()) == 0 && path == filepath.Join(d.dir(), filepath.Dir(first), ".env")
-}
-
-// checkFiles refuses a stack that needs files which were not fetched. Otherwise its tasks would mount
-// empty folders.
-func (d *commitDeploy) checkFiles(stack *compose.Stack) error {
-	for _, folder := range stack.Spec.GetFolders() {
-		if !strings.HasPrefix(folder.GetPath(), ".") {
-			continue // a path of the nodes
-		}
-		local := stack.LocalPath(folder.GetPath())
-		if target, err := filepath.EvalSymlinks(local); err == nil {
-			local = target
-		}
-		if !slices.ContainsFunc(d.Source.GetPaths(), func(path string) bool { return isInside(local, filepath.Join(d.top, path)) }) {
-			return fmt.Errorf("the mount %s leads out of the fetched folders: move its files, or add their folder with another --path", folder.GetPath())
-		}
-		if err := d.lacks(func(path string) bool { return isInside(path, local) || isInside(local, path) }); err != nil {
-			return err
-		}
-	}
-	return d.lacks(d.isVariables)
-}
-
-func isInside(path, folder string) bool { return strings.HasPrefix(path+"/", folder+"/") }
 
 // resolve asks the leader for the digests of the changed images. It sets d.waits if one of them is missing.
 func (d *commitDeploy) resolve(ctx context.Context, s *command.Session, stack *compose.Stack) (map[string]registryclient.Image, error) {
@@ -161,6 +114,9 @@ func (d *commitDeploy) resolve(ctx context.Context, s *command.Session, stack *c
 		fromCI := strings.Contains(image, d.Commit) || strings.HasPrefix(image, d.Stack+"/") || strings.HasPrefix(image, d.Stack+":")
 		if failed, is := errors.AsType[*connect.Error](err); is && has[t.key] != image && (fromCI || failed.Code() == connect.CodeNotFound) {
 			d.waits = &warrenv1.GitNext{Image: image, ImageProblem: output.OneLine(strings.TrimPrefix(failed.Message(), image+": "))}
+			if strings.HasPrefix(image, d.Stack+"/") { // the error is about Docker Hub, which is hardly meant
+				d.waits.ImageProblem = "it is neither pushed to the cluster, nor found in a registry"
+			}
 			s.Warn("the deploy waits until the image " + image + " exists")
 		}
 	}

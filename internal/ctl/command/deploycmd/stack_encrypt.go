@@ -14,6 +14,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/command"
+	"github.com/cuemby/warren/internal/ctl/input/compose"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -35,6 +36,9 @@ func (StackEncrypt) Help() string {
 
 // Run runs the command.
 func (c *StackEncrypt) Run(ctx context.Context, s *command.Session) error {
+	if err := compose.CheckStackName(c.Stack); err != nil {
+		return failure.Usagef("%v", err)
+	}
 	keys, err := s.Git.GetStackKeys(ctx, &warrenv1.GetStackKeysRequest{Stack: c.Stack})
 	if err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/client/failure"
 	"github.com/cuemby/warren/internal/ctl/command"
+	"github.com/cuemby/warren/internal/ctl/input/compose"
 	"github.com/cuemby/warren/internal/ctl/output"
 	"github.com/cuemby/warren/internal/ctl/output/view"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -31,11 +33,11 @@ type StackFollow struct {
 	HostKey     string   `group:"Settings" help:"For SSH: fingerprint of the server's key. Default: ask." placeholder:"SHA256:…"`
 	Insecure    bool     `group:"Settings" help:"Allow a URL with http://."`
 
-	Now     bool   `xor:"action" help:"Look for a new commit now, and wait for the result of its deploy."`
-	Approve string `xor:"action" help:"Deploy this commit now, with your own rights. It must be the newest one." placeholder:"COMMIT"`
-	Pause   bool   `xor:"action" help:"Deploy no new commits until --resume."`
-	Resume  bool   `xor:"action" help:"Deploy new commits again."`
-	Stop    bool   `xor:"action" help:"Stop following the repository. The services keep running."`
+	Now     bool    `xor:"action" help:"Look for a new commit now, and wait for the result of its deploy."`
+	Approve *string `xor:"action" help:"Deploy this commit now, with your own rights. It must be the newest one." placeholder:"COMMIT"`
+	Pause   bool    `xor:"action" help:"Deploy no new commits until --resume."`
+	Resume  bool    `xor:"action" help:"Deploy new commits again."`
+	Stop    bool    `xor:"action" help:"Stop following the repository. The services keep running."`
 
 	DryRun  bool          `aliases:"plan" help:"Change nothing. Test the access, and show what the newest commit would change."`
 	Yes     bool          `short:"y" aliases:"force" help:"Do not ask for confirmation of the plan."`
@@ -49,7 +51,8 @@ type StackFollow struct {
 // Help returns the text below the usage line.
 func (StackFollow) Help() string {
 	return "The cluster looks for a new commit every 15 seconds, and deploys it with the rights of the stack's deployer.\n\n" +
-		"With a URL, the flags replace all settings. Without a URL, they change single settings. Without both, the command shows the state." + `
+		"With a URL, the flags replace all settings, but the same URL keeps its branch. Without a URL, they change single settings. " +
+		"Without both, the command shows the state." + `
 
 Examples:
 
@@ -60,7 +63,11 @@ Examples:
 // Run runs the command.
 func (c *StackFollow) Run(ctx context.Context, s *command.Session) (err error) {
 	changes := proto.Size(c.apply(&warrenv1.GitSource{})) > 0 || c.Prune != nil || c.TokenFile != "" || c.DryRun
-	switch {
+	switch err := compose.CheckStackName(c.Stack); {
+	case err != nil:
+		return failure.Usagef("%v", err)
+	case c.Approve != nil && *c.Approve == "":
+		return failure.Usagef("--approve needs the id of a commit")
 	case changes && (c.Now || c.Pause || c.Resume || c.Stop):
 		return failure.Usagef("--now, --pause, --resume and --stop cannot be combined with a URL, other settings or --dry-run")
 	case changes:
@@ -75,11 +82,13 @@ func (c *StackFollow) Run(ctx context.Context, s *command.Session) (err error) {
 			return err
 		}
 	}
-	if c.Now || c.Resume || c.Approve != "" {
-		return c.sync(ctx, s, c.Approve)
+	if c.Now || c.Resume || c.Approve != nil {
+		return c.sync(ctx, s, c.approved())
 	}
 	return c.show(ctx, s)
 }
+
+func (c *StackFollow) approved() string { return *cmp.Or(c.Approve, new("")) }
 
 // apply writes the given flags to `source`, and returns it.
 func (c *StackFollow) apply(source *warrenv1.GitSource) *warrenv1.GitSource {
@@ -122,18 +131,20 @@ func (c *StackFollow) show(ctx context.Context, s *command.Session) error {
 
 // change tests the new settings, shows their plan, and stores them.
 func (c *StackFollow) change(ctx context.Context, s *command.Session) (err error) {
-	var before *warrenv1.GitStatus
-	if c.URL == "" {
-		if before, err = c.status(ctx, s); err != nil {
-			return err
-		}
+	before, err := c.status(ctx, s)
+	if err != nil && c.URL == "" {
+		return err
+	}
+	source := before.GetSource()
+	if c.URL != "" {
+		source = c.replace(s, source)
 	}
 	req := &warrenv1.FollowStackRequest{
-		Stack: c.Stack, Source: c.apply(cmp.Or(before.GetSource(), &warrenv1.GitSource{})), Approve: c.Approve, DryRun: true,
+		Stack: c.Stack, Source: c.apply(source), Approve: c.approved(), DryRun: true,
 	}
 	if c.TokenFile != "" {
 		if req.Token, err = s.SecretFrom(c.TokenFile); err != nil {
-			return err
+			return fmt.Errorf("--token-file: %w", err)
 		}
 	}
 	plan, err := c.send(ctx, s, req)
@@ -154,6 +165,31 @@ func (c *StackFollow) change(ctx context.Context, s *command.Session) (err error
 	}
 	s.Err.Printf("%s follows %s.", c.Stack, req.GetSource().GetUrl())
 	return c.sync(ctx, s, "")
+}
+
+// replace returns the defaults for a command with a URL, and warns of the settings that it loses. The
+// branch stays for the same URL, because a forgotten flag must not deploy another branch.
+func (c *StackFollow) replace(s *command.Session, before *warrenv1.GitSource) *warrenv1.GitSource {
+	var lost []string
+	for flag, is := range map[string]bool{
+		"--path":         len(c.Path) == 0 && len(before.GetPaths()) > 0 && !slices.Equal(before.GetPaths(), []string{"."}),
+		"--compose-file": len(c.ComposeFile) == 0 && len(before.GetComposeFiles()) > 0,
+		"--env-file":     len(c.EnvFile) == 0 && len(before.GetEnvFiles()) > 0,
+		"--profile":      len(c.Profile) == 0 && len(before.GetProfiles()) > 0,
+		"--ignore":       len(c.Ignore) == 0 && len(before.GetIgnore()) > 0,
+		"--prune":        c.Prune == nil && before.GetPrune(),
+	} {
+		if is {
+			lost = append(lost, flag)
+		}
+	}
+	if slices.Sort(lost); len(lost) > 0 {
+		s.Warn("this resets " + strings.Join(lost, ", ") + ": to keep a setting, repeat its flag, or leave out the URL")
+	}
+	if c.URL == before.GetUrl() {
+		return &warrenv1.GitSource{Branch: before.GetBranch()}
+	}
+	return &warrenv1.GitSource{}
 }
 
 func (c *StackFollow) showPlan(s *command.Session, plan *warrenv1.FollowStackResponse) error {
@@ -193,7 +229,8 @@ func (c *StackFollow) send(ctx context.Context, s *command.Session, req *warrenv
 		if cancel(); err != nil {
 			return nil, err
 		}
-		if first && res.GetDeployKey() != "" && res.GetHostKey()+res.GetDenied() != "" {
+		asksForKey := res.GetHostKey() != "" && c.HostKey == ""
+		if first && res.GetDeployKey() != "" && (asksForKey || res.GetDenied() != "") {
 			s.Err.Printf("Add this deploy key to the repository, with read access:")
 			s.Err.Printf("  %s", res.GetDeployKey())
 		}

@@ -68,8 +68,8 @@ func (w *syncWatch) receive(ctx context.Context, approve string) error {
 		if res.GetOutput() != w.last.GetOutput() {
 			err = w.printLines(w.session, res.GetOutput())
 		}
-		if specs.GitIsOpen(res.GetStatus()) && res.GetStatus().GetMessage() != w.last.GetStatus().GetMessage() {
-			w.session.Err.Printf("%s: %s", w.Stack, res.GetStatus().GetMessage())
+		if specs.GitIsOpen(res.GetStatus()) {
+			w.showProgress(res)
 		}
 		if w.last = res; err != nil || w.Detach {
 			cancel()
@@ -77,6 +77,16 @@ func (w *syncWatch) receive(ctx context.Context, approve string) error {
 		}
 	}
 	return nil
+}
+
+// showProgress prints what is new about a commit that has no result yet.
+func (w *syncWatch) showProgress(res *warrenv1.SyncStackResponse) {
+	if status := res.GetStatus(); status.GetMessage() != w.last.GetStatus().GetMessage() {
+		w.session.Err.Printf("%s: %s%s", w.Stack, status.GetMessage(), texts.WithPrefix("; ", status.GetRemedy()))
+	}
+	if c := res.GetCondition(); c.GetReason() != "" && c.GetReason() != w.last.GetCondition().GetReason() {
+		w.session.Err.Printf("%s: %s", w.Stack, output.OneLine(c.GetReason()))
+	}
 }
 
 // result prints the last status. For --now and --approve, it returns an error unless the newest commit works.
@@ -90,7 +100,7 @@ func (w *syncWatch) result() (err error) {
 	switch {
 	case specs.GitIsOpen(status): // --detach
 		return err
-	case intended && !w.Now && w.Approve == "":
+	case intended && !w.Now && w.Approve == nil:
 	case status.GetState() != warrenv1.GitState_GIT_STATE_DEPLOYED:
 		return errors.New(text)
 	case specs.IsProblem(services.GetState()):

@@ -37,8 +37,12 @@ type Options struct {
 	// Build means that the caller builds the images of the services that have the key build. See
 	// Stack.Builds.
 	Build bool
-	// FromGit means that the cluster deploys a commit, so nothing can build images.
+	// FromGit means that the cluster deploys a commit. Nothing can build images then. Messages quote
+	// no files of variables, because these may have been encrypted, and all viewers see the messages.
 	FromGit bool
+	// Unavailable, if set, returns why a missing file may exist elsewhere, or "". `meant` is set if the
+	// user certainly wants the file to be read, so that it is an error even if the file is optional.
+	Unavailable func(path string) (why string, meant bool)
 	// Supports, if set, reports whether the cluster can have the settings of a route. If it cannot,
 	// the labels of Traefik that need them are left out, with a note.
 	Supports func(*warrenv1.Route) bool

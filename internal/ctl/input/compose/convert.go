@@ -373,7 +373,7 @@ func (c *converter) secret(section, key string, o types.FileObjectConfig) {
 	case at.at("content") != nil:
 		value = []byte(o.Content)
 	case o.File != "":
-		if value, err = readFile(o.File, int64(limit)); err != nil {
+		if value, err = c.readFile(o.File, int64(limit)); err != nil {
 			c.problem(at.near("file"), "%s: %s", c.relative(o.File), err)
 		}
 	default:
@@ -387,7 +387,9 @@ func (c *converter) secret(section, key string, o types.FileObjectConfig) {
 	case o.TemplateDriver != "" && o.TemplateDriver != "golang":
 		c.problem(at.near("template_driver"), "%q is not known: the only driver for templates is golang", o.TemplateDriver)
 	case o.TemplateDriver != "":
-		if _, err := specs.ParseTemplate(string(value)); err != nil {
+		if _, err := specs.ParseTemplate(string(value)); err != nil && c.options.FromGit && kind != warrenv1.SecretKind_SECRET_KIND_CONFIG {
+			c.problem(at.near("template_driver"), "the template of %s %s has a mistake: `warrenctl stack config` shows it on your computer", what, key)
+		} else if err != nil {
 			c.problem(at.near("template_driver"), "the template of %s %s cannot be used: %s", what, key, err)
 		}
 	}

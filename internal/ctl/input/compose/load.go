@@ -24,6 +24,14 @@ var fileNames = []string{"compose.yaml", "compose.yml", "docker-compose.yaml", "
 // stackName matches the names that DeployStackRequest accepts.
 var stackName = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,61}$`)
 
+// CheckStackName returns an error if no stack can have this name.
+func CheckStackName(name string) error {
+	if !stackName.MatchString(name) {
+		return fmt.Errorf("%q is not the name of a stack: use at most 62 characters of a-z, 0-9, - and _, starting with a letter or digit", name)
+	}
+	return nil
+}
+
 // Load reads the files of a stack. If anything is wrong, it returns *Problems with all problems. If
 // only single settings are wrong, it also returns the stack without them. The caller can then ask
 // the managers what else would prevent a deploy, but must not deploy this stack.
@@ -125,7 +133,7 @@ func (r *reader) main() (files []*file) {
 			paths = append(paths, r.abs(r.options.Dir, name))
 		}
 		r.variables = r.readVariables(r.variables, paths...)
-	} else if env := filepath.Join(r.dir, ".env"); isFile(env) {
+	} else if env := filepath.Join(r.dir, ".env"); r.isPresent(env) {
 		r.variables = r.readVariables(r.variables, env)
 	}
 	if file := r.variables["COMPOSE_FILE"]; len(r.options.Files) == 0 && file != "" && filepath.Clean(file) != names[0] {
@@ -168,8 +176,8 @@ func (r *reader) project(ctx context.Context, files []*file, root *entry) (proje
 			name = loader.NormalizeProjectName(filepath.Base(r.dir))
 		}
 	}
-	if !stackName.MatchString(name) {
-		r.problem(root.near("name"), "%q is not the name of a stack: use at most 62 characters of a-z, 0-9, - and _, starting with a letter or digit", name)
+	if err := CheckStackName(name); err != nil {
+		r.problem(root.near("name"), "%s", err)
 		return nil
 	}
 	var loaders []loader.ResourceLoader
@@ -287,7 +295,7 @@ func (r *reader) resolve(at *entry, c *types.ServiceConfig) {
 	c.Environment = c.Environment.Resolve(r.variables.Resolve)
 	vars := types.MappingWithEquals{}
 	for _, f := range c.EnvFiles {
-		if !bool(f.Required) && !isFile(f.Path) {
+		if !bool(f.Required) && !r.isPresent(f.Path) {
 			continue
 		}
 		found, err := r.env(f.Path, f.Format, func(name string) (string, bool) {

@@ -129,6 +129,9 @@ func newReader(o Options) *reader {
 	for pattern, convert := range loader.ToOptions(&types.ConfigDetails{}, nil).Interpolate.TypeCastMapping {
 		r.casts = append(r.casts, cast{pattern.Parts(), convert})
 	}
+	if o.Unavailable == nil {
+		r.options.Unavailable = func(string) (string, bool) { return "", false }
+	}
 	if r.options.Dir == "" {
 		r.options.Dir = "."
 	}
@@ -163,7 +166,7 @@ func (r *reader) text(path string) (string, error) {
 		}
 		content, err = io.ReadAll(io.LimitReader(r.options.Stdin, mostBytes+1))
 	} else {
-		content, err = readFile(path, mostBytes)
+		content, err = r.readFile(path, mostBytes)
 	}
 	if err != nil {
 		return "", err
@@ -185,11 +188,11 @@ func (r *reader) text(path string) (string, error) {
 }
 
 // readFile reads a regular file of at most limit bytes. For larger ones it returns limit+1 bytes.
-func readFile(path string, limit int64) ([]byte, error) {
+func (r *reader) readFile(path string, limit int64) ([]byte, error) {
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		return nil, errors.New("the file does not exist" + didYouMean(filepath.Base(path), filesIn(filepath.Dir(path))))
+		return nil, errors.New(r.missing(path, didYouMean(filepath.Base(path), filesIn(filepath.Dir(path)))))
 	case err != nil:
 		return nil, errors.Unwrap(err)
 	case info.IsDir():
@@ -201,6 +204,26 @@ func readFile(path string, limit int64) ([]byte, error) {
 	}
 	defer func() { _ = f.Close() }()
 	return io.ReadAll(io.LimitReader(f, limit+1))
+}
+
+// missing returns the problem of a file that does not exist. `advice` continues the usual text.
+func (r *reader) missing(path, advice string) string {
+	if why, _ := r.options.Unavailable(path); why != "" {
+		return "the file " + why
+	}
+	return "the file does not exist" + advice
+}
+
+// isPresent reports whether an optional file must be read.
+func (r *reader) isPresent(path string) bool {
+	if isFile(path) {
+		return true
+	}
+	why, meant := r.options.Unavailable(path)
+	if why != "" && !meant {
+		r.addNote(Note{Position: Position{File: r.relative(path)}, Text: "the optional file is not read, because it " + why, Warning: true})
+	}
+	return meant
 }
 
 // filesIn returns the names of the files in a folder, or none if the folder cannot be read.
@@ -288,6 +311,9 @@ func (r *reader) env(path, format string, lookup dotenv.LookupFn) (types.Mapping
 			_, _ = fmt.Sscan(match[1], &at.Line)
 			problem = strings.TrimPrefix(problem, match[0])
 		}
+		if r.options.FromGit {
+			problem = "this line or an earlier one is not valid; check the quotes and dollar signs"
+		}
 		return nil, &envError{at, problem + ": write KEY=VALUE on each line"}
 	}
 	return found, nil
@@ -305,6 +331,10 @@ func (r *reader) noteUnset(file, text string, found types.Mapping, missing map[s
 		for _, match := range plainVariable.FindAllStringSubmatch(line, -1) {
 			name := match[1] + match[2]
 			if _, set := found[name]; !missing[name] || set {
+				continue
+			}
+			if r.options.FromGit {
+				r.note(Position{file, i + 1}, "", "the line uses a variable that is not set: set it, or write $$ if the value contains a dollar sign")
 				continue
 			}
 			r.note(Position{file, i + 1}, name, "the variable %s is not set, so it is empty here: set it, or write $%s if the value contains a dollar sign", name, match[0])

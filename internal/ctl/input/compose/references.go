@@ -33,7 +33,7 @@ func (r *reader) references(f *file) {
 			}
 			path := r.abs(f.dir, name)
 			if _, err := os.Stat(path); err != nil {
-				r.problem(p.Position, "%s: %s", name, missing(name))
+				r.problem(p.Position, "%s: %s", name, r.missingLink(name, path))
 				p.remove()
 				continue
 			}
@@ -48,7 +48,7 @@ func (r *reader) references(f *file) {
 							envFiles = append(envFiles, r.abs(f.dir, file))
 						}
 					}
-				} else if env := filepath.Join(dir, ".env"); isFile(env) {
+				} else if env := filepath.Join(dir, ".env"); r.isPresent(env) {
 					envFiles = append(envFiles, env)
 				}
 				variables = r.readVariables(variables, envFiles...)
@@ -62,11 +62,12 @@ func (r *reader) references(f *file) {
 	}
 }
 
-func missing(name string) string {
+// missingLink returns the problem of an included or extended file that does not exist.
+func (r *reader) missingLink(name, path string) string {
 	if strings.Contains(name, "://") {
 		return "Warren reads only local files: download it first"
 	}
-	return "the file does not exist"
+	return r.missing(path, "")
 }
 
 func isFile(path string) bool {
@@ -88,7 +89,7 @@ func (r *reader) extended(f *file, name string, depth int) *entry {
 		if path, ok := extends.at("file").string(); ok {
 			path = r.abs(f.dir, path)
 			if _, err := os.Stat(path); err != nil {
-				r.problem(extends.keys["file"].Position, "%s: %s", r.relative(path), missing(path))
+				r.problem(extends.keys["file"].Position, "%s: %s", r.relative(path), r.missingLink(path, path))
 				extends.remove()
 				return service
 			}

@@ -27,7 +27,8 @@ func exampleOf(path string) string {
 
 // addEnvFileRemedy completes the problem with an env_file, if the file does not exist.
 func (r *reader) addEnvFileRemedy(problem *envError, path string) {
-	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
+	why, _ := r.options.Unavailable(path)
+	if _, err := os.Stat(path); why != "" || !errors.Is(err, os.ErrNotExist) {
 		return
 	}
 	if example := exampleOf(path); example != "" {

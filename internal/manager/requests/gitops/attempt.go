@@ -45,9 +45,9 @@ type attempt struct {
 }
 
 // newAttempt asks the server for the newest commit. It also returns an attempt if that fails.
-func (h *Handler) newAttempt(ctx context.Context, stack string, f *warrenv1.StackFollow, approve string) (a *attempt, err error) {
+func (h *Handler) newAttempt(ctx context.Context, stack string, f *warrenv1.StackFollow, sealed []byte, approve string) (a *attempt, err error) {
 	a = &attempt{Handler: h, stack: stack, follow: f, approve: approve}
-	if a.remote, err = h.remote(stack, f); err == nil {
+	if a.remote, err = h.remote(stack, f, sealed); err == nil {
 		a.head, err = a.remote.Head(ctx, f.GetSource().GetBranch())
 	}
 	return a, err
@@ -61,7 +61,7 @@ func (a *attempt) checkApproval(commit string) error {
 	case !strings.HasPrefix(commit, a.approve):
 		return refusal.NotPossible("the newest commit is %s, not %q: review it, and approve that one", commit, a.approve)
 	case len(a.approve) < 12:
-		return refusal.Errorf(refusal.Mistake, "--approve needs at least 12 digits of the commit's id")
+		return refusal.Errorf(refusal.Mistake, "--approve needs at least 12 digits of the commit's id, which `git rev-parse` prints")
 	}
 	return nil
 }

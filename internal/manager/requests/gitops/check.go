@@ -42,12 +42,13 @@ func (h *Handler) checkAlone(ctx context.Context, name string, o order) error {
 
 // check deploys the newest commit of a stack's branch, or records why it cannot.
 func (h *Handler) check(ctx context.Context, name string, o order) error {
-	f := h.Store.Snapshot().Stack(name).GetFollow()
+	s := h.Store.Snapshot()
+	f := s.Stack(name).GetFollow()
 	if f == nil || f.GetPaused() {
 		return nil
 	}
 	var result gitsource.Result
-	a, problem := h.newAttempt(ctx, name, f, o.approve)
+	a, problem := h.newAttempt(ctx, name, f, s.Authority().GetSealedGitTokens()[name], o.approve)
 	if problem == nil {
 		result, problem = a.advance(ctx, o.retry)
 	}
@@ -102,7 +103,19 @@ func (a *attempt) hasImage(ctx context.Context, image string) bool {
 func isBusy(s state.Snapshot, name string) bool {
 	d := s.StackDeploy(name, s.Stack(name).GetDeploy())
 	open := len(d.GetPending()) > 0 && len(d.GetFailures()) == 0
-	return open && time.Since(d.GetMeta().GetUpdatedAt().AsTime()) < deployPatience || s.Stack(name).GetRestore() != nil
+	return open && time.Since(d.GetMeta().GetUpdatedAt().AsTime()) < deployPatience && !hasCrashed(s, d) || s.Stack(name).GetRestore() != nil
+}
+
+// hasCrashed reports whether a program of an open deploy was restarted. The next commit may be its repair.
+func hasCrashed(s state.Snapshot, d *warrenv1.StackDeploy) bool {
+	for name, revision := range d.GetPending() {
+		for t := range s.TasksByService(s.ServiceByName(name).GetMeta().GetId()) {
+			if t.GetRevision() == revision && t.GetStatus().GetAttempt() > 1 {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func setResult(f *warrenv1.StackFollow, result gitsource.Result) {

@@ -1,7 +1,6 @@
 package gitops
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -13,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/gitsource"
+	"github.com/cuemby/warren/internal/manager/requests/stackops"
 	"github.com/cuemby/warren/internal/manager/rules/admission"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
@@ -27,10 +27,11 @@ func (h *Handler) FollowStack(ctx context.Context, req *warrenv1.FollowStackRequ
 		return nil, err
 	}
 	before, f := s.Stack(name).GetFollow(), &warrenv1.StackFollow{Source: withCleanPaths(req.GetSource())}
-	if err := h.setCredentials(name, f, before, req.GetToken()); err != nil {
+	sealed, err := h.credentials(s, name, f, req.GetToken())
+	if err != nil {
 		return nil, err
 	}
-	a, err := h.newAttempt(ctx, name, f, req.GetApprove())
+	a, err := h.newAttempt(ctx, name, f, sealed, req.GetApprove())
 	res := &warrenv1.FollowStackResponse{DeployKey: deployKey(name, a.remote)}
 	if key, is := errors.AsType[*gitsource.HostKeyError](err); is {
 		res.HostKey, res.HostKeyType = key.Fingerprint, key.Type
@@ -48,8 +49,8 @@ func (h *Handler) FollowStack(ctx context.Context, req *warrenv1.FollowStackRequ
 	case err != nil:
 		return nil, err
 	case !req.GetDryRun():
-		return res, h.store(ctx, name, f, req.GetApprove())
-	case onlyNewCredentials(before, f) && req.GetApprove() == "":
+		return res, h.store(ctx, name, f, sealed, req.GetApprove())
+	case onlyNewCredentials(before, f, req.GetToken() != "") && req.GetApprove() == "":
 		return res, nil // a bad commit must not prevent the renewal of a token
 	}
 	return res, a.plan(ctx, res)
@@ -92,6 +93,7 @@ func checkRequest(req *warrenv1.FollowStackRequest) error {
 
 func withCleanPaths(source *warrenv1.GitSource) *warrenv1.GitSource {
 	source = proto.CloneOf(source)
+	source.Branch = strings.TrimPrefix(source.GetBranch(), "refs/heads/")
 	if len(source.GetPaths()) == 0 {
 		source.Paths = []string{"."}
 	}
@@ -109,9 +111,9 @@ func sameFiles(a, b *warrenv1.GitSource) bool {
 }
 
 // onlyNewCredentials reports whether the token or the host key changes, and nothing else.
-func onlyNewCredentials(before, after *warrenv1.StackFollow) bool {
+func onlyNewCredentials(before, after *warrenv1.StackFollow, newToken bool) bool {
 	a, b := before.GetSource(), after.GetSource()
-	renewed := a.GetHostKey() != b.GetHostKey() || !bytes.Equal(before.GetSealed(), after.GetSealed())
+	renewed := a.GetHostKey() != b.GetHostKey() || newToken
 	return renewed && a.GetUrl() == b.GetUrl() && a.GetBranch() == b.GetBranch() && sameFiles(a, b)
 }
 
@@ -133,7 +135,7 @@ func (a *attempt) plan(ctx context.Context, res *warrenv1.FollowStackResponse) e
 }
 
 // store writes new settings. It deploys an approved commit before the worker can refuse this commit.
-func (h *Handler) store(ctx context.Context, name string, f *warrenv1.StackFollow, approve string) error {
+func (h *Handler) store(ctx context.Context, name string, f *warrenv1.StackFollow, sealed []byte, approve string) error {
 	release, err := h.acquire(ctx, name, 1)
 	if err != nil {
 		return err
@@ -150,6 +152,7 @@ func (h *Handler) store(ctx context.Context, name string, f *warrenv1.StackFollo
 		} else {
 			state.Update(t, stack, func(after *warrenv1.Stack) { after.Follow = next })
 		}
+		stackops.SetGitToken(s, t, name, sealed)
 		return checkStack(stack)
 	})
 	if err != nil || approve == "" {

@@ -54,7 +54,7 @@ func (h *Handler) SyncStack(ctx context.Context, req *warrenv1.SyncStackRequest,
 	if err := h.checkAlone(ctx, req.GetStack(), order{retry: true, approve: req.GetApprove()}); err != nil {
 		return err
 	}
-	var sent *warrenv1.GitStatus
+	var sent *warrenv1.SyncStackResponse
 	for {
 		s, feed := h.Store.Watch()
 		stack, err := followed(s, req.GetStack())
@@ -62,15 +62,16 @@ func (h *Handler) SyncStack(ctx context.Context, req *warrenv1.SyncStackRequest,
 			return err
 		}
 		judge := condition.New(s, time.Now())
-		if status := judge.Git(stack); !proto.Equal(status, sent) {
-			res := &warrenv1.SyncStackResponse{Status: status, Condition: judge.OfServices(stack)}
+		status, services := judge.Git(stack), judge.OfServices(stack)
+		if !proto.Equal(status, sent.GetStatus()) || services.GetReason() != sent.GetCondition().GetReason() {
+			res := &warrenv1.SyncStackResponse{Status: status, Condition: services}
 			if f := stack.GetFollow(); f.GetDeploy() != before.GetFollow().GetDeploy() || status.GetState() == warrenv1.GitState_GIT_STATE_DEPLOYING {
 				res.Output = f.GetOutput()
 			}
 			if err := stream.Send(res); err != nil || !specs.GitIsOpen(status) {
 				return err
 			}
-			sent = status
+			sent = res
 		}
 		if _, err := feed.Next(ctx); err != nil {
 			return err
@@ -91,6 +92,7 @@ func (h *Handler) PauseFollowing(ctx context.Context, req *warrenv1.PauseFollowi
 func (h *Handler) UnfollowStack(ctx context.Context, req *warrenv1.UnfollowStackRequest) (*warrenv1.UnfollowStackResponse, error) {
 	_, err := h.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
 		stack, err := followed(s, req.GetStack())
+		stackops.SetGitToken(s, t, req.GetStack(), nil)
 		switch {
 		case err != nil:
 		case stack.GetDeploy() == 0 && stack.GetRestore() == nil: // FollowStack has created it

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cuemby/warren/internal/gitsource"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
+	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -30,7 +31,7 @@ var errNoKey = refusal.NotPossible("this manager does not have the cluster's key
 // GetStackKeys implements warrenv1connect.GitServiceHandler.
 func (h *Handler) GetStackKeys(_ context.Context, req *warrenv1.GetStackKeysRequest) (*warrenv1.GetStackKeysResponse, error) {
 	name := req.GetStack()
-	remote, err := h.remote(name, h.Store.Snapshot().Stack(name).GetFollow())
+	remote, err := h.remote(name, h.Store.Snapshot().Stack(name).GetFollow(), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -53,33 +54,33 @@ func deployKey(stack string, remote gitsource.Remote) string {
 	return gitsource.PublicKey(remote.Seed, "warren-"+stack)
 }
 
-// setCredentials stores a token in f. For the same URL, the token and the host key of `before` are
-// the defaults.
-func (h *Handler) setCredentials(stack string, f, before *warrenv1.StackFollow, token string) (err error) {
+// credentials returns the encrypted token for new settings. For the same URL, the stored token and host
+// key are the defaults. It writes the host key to f.
+func (h *Handler) credentials(s state.Snapshot, stack string, f *warrenv1.StackFollow, token string) (sealed []byte, err error) {
 	key, ok := h.Authority.ClusterKey()
 	if !ok {
-		return errNoKey
+		return nil, errNoKey
 	}
-	url := f.GetSource().GetUrl()
-	if url == before.GetSource().GetUrl() {
-		f.Sealed, f.Source.HostKey = before.GetSealed(), cmp.Or(f.GetSource().GetHostKey(), before.GetSource().GetHostKey())
+	url, before := f.GetSource().GetUrl(), s.Stack(stack).GetFollow().GetSource()
+	if url == before.GetUrl() {
+		sealed, f.Source.HostKey = s.Authority().GetSealedGitTokens()[stack], cmp.Or(f.GetSource().GetHostKey(), before.GetHostKey())
 	}
 	if token != "" {
-		f.Sealed, err = key.Seal(tokenPurpose(stack, url), []byte(token))
+		return key.Seal(tokenPurpose(stack, url), []byte(token))
 	}
-	return err
+	return sealed, nil
 }
 
-// remote returns a stack's repository with its credentials.
-func (h *Handler) remote(stack string, f *warrenv1.StackFollow) (gitsource.Remote, error) {
+// remote returns a stack's repository with its credentials. `sealed` is its encrypted token, or nil.
+func (h *Handler) remote(stack string, f *warrenv1.StackFollow, sealed []byte) (gitsource.Remote, error) {
 	r := gitsource.Remote{URL: f.GetSource().GetUrl(), HostKey: f.GetSource().GetHostKey(), CAs: h.Store.TrustedCAs()}
 	switch key, ok := h.Authority.ClusterKey(); {
 	case !ok:
 		return r, errNoKey
 	case gitsource.IsSSH(r.URL):
 		r.Seed = key.Derive(sshPurpose(stack, r.URL))
-	case len(f.GetSealed()) > 0:
-		token, err := key.Open(tokenPurpose(stack, r.URL), f.GetSealed())
+	case len(sealed) > 0:
+		token, err := key.Open(tokenPurpose(stack, r.URL), sealed)
 		r.Token = string(token)
 		return r, err
 	}

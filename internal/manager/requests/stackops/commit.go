@@ -1,12 +1,14 @@
 package stackops
 
 import (
+	"bytes"
 	"context"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
+	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -43,7 +45,22 @@ func (p *stackPlan) recordCommit() error {
 		return refusal.Errorf(refusal.Away, "stack %s has changed while its commit was fetched", p.deployment.stack)
 	}
 	state.Amend(p.transaction, stack, func(after *warrenv1.Stack) {
-		after.Follow = &warrenv1.StackFollow{Source: now.GetSource(), Sealed: now.GetSealed(), Deployed: p.commit, Deploy: after.GetDeploy()}
+		after.Follow = &warrenv1.StackFollow{Source: now.GetSource(), Deployed: p.commit, Deploy: after.GetDeploy()}
 	})
 	return nil
+}
+
+// SetGitToken stores the encrypted token for the repository of a stack. nil deletes the token.
+func SetGitToken(s state.Snapshot, t *state.Transaction, stack string, sealed []byte) {
+	if bytes.Equal(s.Authority().GetSealedGitTokens()[stack], sealed) {
+		return
+	}
+	state.Amend(t, s.Authority(), func(a *statev1.Authority) {
+		if a.SealedGitTokens == nil {
+			a.SealedGitTokens = map[string][]byte{}
+		}
+		if a.SealedGitTokens[stack] = sealed; sealed == nil {
+			delete(a.SealedGitTokens, stack)
+		}
+	})
 }

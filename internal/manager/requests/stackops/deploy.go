@@ -164,6 +164,9 @@ func (h *Handler) RollBackStack(ctx context.Context, req *warrenv1.RollBackStack
 			"This version starts again only if a later deploy had merely interrupted it. With --to, you can choose "+
 			"another deploy of `warrenctl stack history %s`", to.GetNumber(), failures[0].GetService(), name))
 	}
+	if f := stack.GetFollow(); f != nil && !f.GetPaused() {
+		plan.warnings = append(plan.warnings, "any next commit undoes this rollback: to keep it, run `warrenctl stack follow "+name+" --pause`")
+	}
 	return &warrenv1.RollBackStackResponse{Stack: plan.stack, Changes: plan.changes, Warnings: plan.warnings, Folders: plan.folders}, nil
 }
 
@@ -510,6 +513,7 @@ func Remove(s state.Snapshot, t *state.Transaction, name string, volumes bool) *
 			after.Removing, after.RemovingVolumes, after.Restore, result = true, all, nil, after
 			after.Follow = nil
 		})
+		SetGitToken(s, t, name, nil)
 	}
 	if restore := stack.GetRestore(); restore != nil {
 		volumeops.StackHold(restore.GetId()).Release(s, t)

@@ -16,7 +16,7 @@ func (s Judge) drift(f *warrenv1.StackFollow, d *warrenv1.StackDeploy) string {
 	switch {
 	case d.GetNumber() == f.GetDeploy():
 	case d.GetRollbackOf() == 0:
-		return fmt.Sprintf("%s has made deploy %d", d.GetBy(), d.GetNumber())
+		return fmt.Sprintf("%s has made deploy %d, with other files or with a restore", d.GetBy(), d.GetNumber())
 	case d.GetRollbackOf() != f.GetDeploy() || len(d.GetFailures())+len(s.StackDeploy(d.GetStack(), f.GetDeploy()).GetFailures()) > 0:
 		return fmt.Sprintf("%s has rolled it back to deploy %d", d.GetBy(), d.GetRollbackOf())
 	}

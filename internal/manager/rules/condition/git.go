@@ -36,7 +36,8 @@ func (s Judge) Git(stack *warrenv1.Stack) *warrenv1.GitStatus {
 	case f.GetProblem() != "":
 		return is(warrenv1.GitState_GIT_STATE_UNREADABLE, "cannot deploy from "+f.GetSource().GetUrl()+": "+f.GetProblem(), "")
 	case next.GetForbidden():
-		return is(failed, commit+" needs more rights than a deployer has: "+next.GetRefusal(), "after a review, that person runs "+approve)
+		return is(failed, commit+" needs more rights than a deployer has: "+next.GetRefusal(),
+			"review the commit, and let a user with these rights run "+approve)
 	case next.GetRefusal() != "":
 		return is(failed, commit+" was refused: "+next.GetRefusal(), "push a correction, or try again with "+command+" --now`")
 	case next.GetImage() != "":
@@ -44,15 +45,20 @@ func (s Judge) Git(stack *warrenv1.Stack) *warrenv1.GitStatus {
 	case next != nil && stack.GetRestore() != nil:
 		return is(waiting, commit+" waits for the end of a restore", "")
 	case next != nil:
-		return is(waiting, fmt.Sprintf("%s waits for the end of deploy %d", commit, stack.GetDeploy()), "")
+		return is(waiting, fmt.Sprintf("%s waits for the end of deploy %d", commit, stack.GetDeploy()), "to deploy it at once, run "+approve)
 	case f.GetDeployed() == nil:
 		return is(waiting, "the newest commit is being fetched", "")
 	case f.GetDeploy() == stack.GetDeploy() && len(deploy.GetFailures()) > 0:
 		first := deploy.GetFailures()[0]
-		return is(failed, commit+" has failed: "+first.GetService()+": "+first.GetMessage(), "push a correction, or deploy it again with "+approve)
+		return is(failed, commit+" has failed: "+first.GetService()+": "+first.GetMessage(),
+			"see `warrenctl logs "+first.GetService()+"`, and push a correction, or deploy it again with "+approve)
 	}
 	if drift := s.drift(f, deploy); drift != "" {
-		return is(warrenv1.GitState_GIT_STATE_DRIFTED, "the stack differs from "+commit+": "+drift, "the next commit undoes this, and so does "+approve)
+		remedy := "the next commit undoes this, and so does " + approve
+		if len(s.StackDeploy(name, f.GetDeploy()).GetFailures()) > 0 {
+			commit, remedy = commit+", which has failed", "push a correction; any next commit is deployed, unless you run "+command+" --pause`"
+		}
+		return is(warrenv1.GitState_GIT_STATE_DRIFTED, "the stack differs from "+commit+": "+drift, remedy)
 	}
 	if len(deploy.GetPending()) > 0 {
 		return is(warrenv1.GitState_GIT_STATE_DEPLOYING, commit+" is being deployed", "")
@@ -64,6 +70,8 @@ func (s Judge) Git(stack *warrenv1.Stack) *warrenv1.GitStatus {
 func (s Judge) runningCommit(stack *warrenv1.Stack) *warrenv1.GitCommit {
 	for number := stack.GetDeploy(); number > 0; number-- {
 		switch d := s.StackDeploy(stack.GetMeta().GetId(), number); {
+		case d.GetCommit() == nil && number > stack.GetFollow().GetDeploy(): // by hand, or by a restore
+			return nil
 		case len(d.GetPending())+len(d.GetFailures()) > 0:
 		case d != nil && number == stack.GetFollow().GetDeploy(): // commits without changes share a deploy
 			return stack.GetFollow().GetDeployed()

@@ -6,7 +6,7 @@ import { type Condition, ConditionState } from "./gen/warren/v1/condition_pb.ts"
 import { EventObject } from "./gen/warren/v1/event_pb.ts";
 import { ServiceKind } from "./gen/warren/v1/overview_pb.ts";
 import { type TaskFacts, taskState } from "./service.ts";
-import { allAddresses, allManagers, allNodes, allServices, allVolumes, findService } from "./state.ts";
+import { allAddresses, allManagers, allNodes, allServices, allStacks, allVolumes, findService } from "./state.ts";
 import type { Column } from "./table.tsx";
 import { word } from "./text.ts";
 import { Badge, For, marked, Remedy, Tags, type Tone } from "./ui.tsx";
@@ -188,9 +188,12 @@ export const problems = computed(() => {
 		name: e?.address?.meta?.id ?? "",
 		condition: e?.condition,
 	}));
+	// If all services of a stack work, its problem is a commit or its repository.
+	const stacks = allStacks.value.filter((s) => s.git && !s.condition?.affectedCount);
 	return [
 		...[...of(EventObject.NODE, nodes), ...of(EventObject.MANAGER, managers)].sort(byRank),
 		...of(EventObject.ADDRESS, addresses).sort(byRank),
 		...[...of(EventObject.SERVICE, allServices.value), ...of(EventObject.VOLUME, allVolumes.value)].sort(byRank),
+		...of(EventObject.STACK, stacks),
 	];
 });

@@ -49,8 +49,11 @@ type Authority struct {
 	LongerLivedUntil *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=longer_lived_until,json=longerLivedUntil,proto3" json:"longer_lived_until,omitempty"`
 	// Tokens with which only one machine can join. They are random, so their `serial` is 0.
 	OneTimeTokens []*JoinToken `protobuf:"bytes,10,rep,name=one_time_tokens,json=oneTimeTokens,proto3" json:"one_time_tokens,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The tokens for the Git repositories that stacks follow, by the name of the stack. Each is encrypted
+	// with the cluster's key, for this stack and its URL. They are not in Stack, which viewers can read.
+	SealedGitTokens map[string][]byte `protobuf:"bytes,11,rep,name=sealed_git_tokens,json=sealedGitTokens,proto3" json:"sealed_git_tokens,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Authority) Reset() {
@@ -149,6 +152,13 @@ func (x *Authority) GetLongerLivedUntil() *timestamppb.Timestamp {
 func (x *Authority) GetOneTimeTokens() []*JoinToken {
 	if x != nil {
 		return x.OneTimeTokens
+	}
+	return nil
+}
+
+func (x *Authority) GetSealedGitTokens() map[string][]byte {
+	if x != nil {
+		return x.SealedGitTokens
 	}
 	return nil
 }
@@ -338,7 +348,7 @@ var File_warren_state_v1_authority_proto protoreflect.FileDescriptor
 
 const file_warren_state_v1_authority_proto_rawDesc = "" +
 	"\n" +
-	"\x1fwarren/state/v1/authority.proto\x12\x0fwarren.state.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\x1a\x14warren/v1/node.proto\"\xf1\x03\n" +
+	"\x1fwarren/state/v1/authority.proto\x12\x0fwarren.state.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16warren/v1/access.proto\x1a\x14warren/v1/meta.proto\x1a\x14warren/v1/node.proto\x1a\x15warren/v1/since.proto\"\xae\x05\n" +
 	"\tAuthority\x12#\n" +
 	"\x04meta\x18\x01 \x01(\v2\x0f.warren.v1.MetaR\x04meta\x12\x14\n" +
 	"\x05roots\x18\x02 \x03(\fR\x05roots\x12\x1d\n" +
@@ -351,7 +361,11 @@ const file_warren_state_v1_authority_proto_rawDesc = "" +
 	"\x11sealed_unlock_key\x18\b \x01(\fR\x0fsealedUnlockKey\x12H\n" +
 	"\x12longer_lived_until\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x10longerLivedUntil\x12B\n" +
 	"\x0fone_time_tokens\x18\n" +
-	" \x03(\v2\x1a.warren.state.v1.JoinTokenR\roneTimeTokens\"\xb7\x02\n" +
+	" \x03(\v2\x1a.warren.state.v1.JoinTokenR\roneTimeTokens\x12w\n" +
+	"\x11sealed_git_tokens\x18\v \x03(\v2/.warren.state.v1.Authority.SealedGitTokensEntryB\x1aҥ\x19\x16\b\x05\x10\x01\x1a\x10deploys from GitR\x0fsealedGitTokens\x1aB\n" +
+	"\x14SealedGitTokensEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xb7\x02\n" +
 	"\rRemovedMember\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x120\n" +
 	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x1a\n" +
@@ -382,34 +396,36 @@ func file_warren_state_v1_authority_proto_rawDescGZIP() []byte {
 	return file_warren_state_v1_authority_proto_rawDescData
 }
 
-var file_warren_state_v1_authority_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_warren_state_v1_authority_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_warren_state_v1_authority_proto_goTypes = []any{
 	(*Authority)(nil),             // 0: warren.state.v1.Authority
 	(*RemovedMember)(nil),         // 1: warren.state.v1.RemovedMember
 	(*JoinToken)(nil),             // 2: warren.state.v1.JoinToken
-	(*v1.Meta)(nil),               // 3: warren.v1.Meta
-	(*timestamppb.Timestamp)(nil), // 4: google.protobuf.Timestamp
-	(*v1.ReceivedSecrets)(nil),    // 5: warren.v1.ReceivedSecrets
-	(v1.Role)(0),                  // 6: warren.v1.Role
+	nil,                           // 3: warren.state.v1.Authority.SealedGitTokensEntry
+	(*v1.Meta)(nil),               // 4: warren.v1.Meta
+	(*timestamppb.Timestamp)(nil), // 5: google.protobuf.Timestamp
+	(*v1.ReceivedSecrets)(nil),    // 6: warren.v1.ReceivedSecrets
+	(v1.Role)(0),                  // 7: warren.v1.Role
 }
 var file_warren_state_v1_authority_proto_depIdxs = []int32{
-	3,  // 0: warren.state.v1.Authority.meta:type_name -> warren.v1.Meta
+	4,  // 0: warren.state.v1.Authority.meta:type_name -> warren.v1.Meta
 	2,  // 1: warren.state.v1.Authority.tokens:type_name -> warren.state.v1.JoinToken
 	1,  // 2: warren.state.v1.Authority.removed:type_name -> warren.state.v1.RemovedMember
-	4,  // 3: warren.state.v1.Authority.rotation_started_at:type_name -> google.protobuf.Timestamp
-	4,  // 4: warren.state.v1.Authority.longer_lived_until:type_name -> google.protobuf.Timestamp
+	5,  // 3: warren.state.v1.Authority.rotation_started_at:type_name -> google.protobuf.Timestamp
+	5,  // 4: warren.state.v1.Authority.longer_lived_until:type_name -> google.protobuf.Timestamp
 	2,  // 5: warren.state.v1.Authority.one_time_tokens:type_name -> warren.state.v1.JoinToken
-	4,  // 6: warren.state.v1.RemovedMember.until:type_name -> google.protobuf.Timestamp
-	5,  // 7: warren.state.v1.RemovedMember.received:type_name -> warren.v1.ReceivedSecrets
-	4,  // 8: warren.state.v1.RemovedMember.revoked_at:type_name -> google.protobuf.Timestamp
-	4,  // 9: warren.state.v1.RemovedMember.removed_at:type_name -> google.protobuf.Timestamp
-	6,  // 10: warren.state.v1.JoinToken.role:type_name -> warren.v1.Role
-	4,  // 11: warren.state.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	3,  // 6: warren.state.v1.Authority.sealed_git_tokens:type_name -> warren.state.v1.Authority.SealedGitTokensEntry
+	5,  // 7: warren.state.v1.RemovedMember.until:type_name -> google.protobuf.Timestamp
+	6,  // 8: warren.state.v1.RemovedMember.received:type_name -> warren.v1.ReceivedSecrets
+	5,  // 9: warren.state.v1.RemovedMember.revoked_at:type_name -> google.protobuf.Timestamp
+	5,  // 10: warren.state.v1.RemovedMember.removed_at:type_name -> google.protobuf.Timestamp
+	7,  // 11: warren.state.v1.JoinToken.role:type_name -> warren.v1.Role
+	5,  // 12: warren.state.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_warren_state_v1_authority_proto_init() }
@@ -423,7 +439,7 @@ func file_warren_state_v1_authority_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warren_state_v1_authority_proto_rawDesc), len(file_warren_state_v1_authority_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
