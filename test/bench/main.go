@@ -65,6 +65,7 @@ var benchmarks = []benchmark{
 	{"rollout_failed", measureBadRelease},
 	{"deploy", measureDeploy},
 	{"pause", measurePause},
+	{"restart_waits", measureWaits},
 	{"node_loss", measureNodeLoss},
 	{"leader_loss", measureLeaderLoss},
 	{"node_loss_500", measureFleetLoss},

@@ -181,7 +181,7 @@ func storiesIn(files tree, file string) (checks []*check) {
 				c.estimate = 12 * time.Minute
 			case c.name == "mirrors/large":
 				c.estimate = 40 * time.Minute
-			case c.name == "scripts/examples":
+			case c.name == "scripts/examples" || c.name == "scripts/restart-waits":
 				c.needs = append(c.needs, "for-examples")
 			case c.name == "scripts/examples-wal":
 				c.needs = append(c.needs, "for-examples", "for-servers")

@@ -509,6 +509,7 @@ func (v *Overlay) startNetwork(ctx context.Context, up *network) error {
 	}
 	up.running.Go(func() { v.trustLinks(running) })
 	up.running.Go(func() { v.checkFirewall(running, up) })
+	up.running.Go(func() { v.holdConnections(running, up) })
 	start("names", server.Serve)
 	start("packet rules", func(ctx context.Context) error { return up.rules.Watch(ctx, nil) })
 	start("the operator's packet rules", func(ctx context.Context) error { return v.watchUserRules(ctx, up) })

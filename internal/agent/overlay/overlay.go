@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cuemby/warren/internal/agent/overlay/catalog"
 	"github.com/cuemby/warren/internal/agent/overlay/lease"
@@ -113,6 +114,7 @@ type Overlay struct {
 	// rulesMu is held while the packet rules are changed, so that changes are applied in order.
 	rulesMu      sync.Mutex
 	rulesUnknown bool // a change failed: all rules must be replaced
+	gapTimer     *time.Timer
 
 	// Only Run uses the fields below.
 	running   sync.WaitGroup

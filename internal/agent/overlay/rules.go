@@ -23,6 +23,7 @@ func (v *Overlay) replaceRules(ctx context.Context, up *network) error {
 
 func (v *Overlay) replaceRulesLocked(ctx context.Context, up *network) error {
 	all, version := v.catalog.All()
+	v.scheduleGaps()
 	v.mu.Lock()
 	all.PeerPorts = v.peerPorts
 	v.mu.Unlock()
@@ -83,6 +84,7 @@ func (v *Overlay) applyChanges(ctx context.Context) error {
 		return v.replaceRulesLocked(ctx, up)
 	}
 	change, version, some := v.catalog.Changes()
+	v.scheduleGaps()
 	if some {
 		if err := up.rules.Apply(ctx, change); err != nil {
 			v.rulesUnknown = true

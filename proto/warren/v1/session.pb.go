@@ -7209,7 +7209,10 @@ type ServiceFront struct {
 	// The same as Maintenance.page.
 	MaintenancePage string `protobuf:"bytes,15,opt,name=maintenance_page,json=maintenancePage,proto3" json:"maintenance_page,omitempty"`
 	// NetworkSpec.enable_ipv6 of the service's networks that have this field, by their names.
-	EnableIpv6    map[string]bool `protobuf:"bytes,16,rep,name=enable_ipv6,json=enableIpv6,proto3" json:"enable_ipv6,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	EnableIpv6 map[string]bool `protobuf:"bytes,16,rep,name=enable_ipv6,json=enableIpv6,proto3" json:"enable_ipv6,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// The service should always have a task: it is no job, and is neither scaled to 0 nor being removed.
+	// If its last serving task stops, new TCP connections wait a few seconds for the next one.
+	ExpectsTasks  bool `protobuf:"varint,17,opt,name=expects_tasks,json=expectsTasks,proto3" json:"expects_tasks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7356,6 +7359,13 @@ func (x *ServiceFront) GetEnableIpv6() map[string]bool {
 	return nil
 }
 
+func (x *ServiceFront) GetExpectsTasks() bool {
+	if x != nil {
+		return x.ExpectsTasks
+	}
+	return false
+}
+
 // The percentage of a service's new connections that the tasks of one revision receive.
 type RevisionShare struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7436,7 +7446,9 @@ type TaskEndpoint struct {
 	// routes never lead to starting tasks.
 	Starting bool `protobuf:"varint,12,opt,name=starting,proto3" json:"starting,omitempty"`
 	// The hostname in the task's container, which is also a DNS name. Empty if it is the task's id.
-	Hostname      string `protobuf:"bytes,13,opt,name=hostname,proto3" json:"hostname,omitempty"`
+	Hostname string `protobuf:"bytes,13,opt,name=hostname,proto3" json:"hostname,omitempty"`
+	// The task does not serve, and its program keeps crashing. No connection waits for its service.
+	Crashing      bool `protobuf:"varint,14,opt,name=crashing,proto3" json:"crashing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7560,6 +7572,13 @@ func (x *TaskEndpoint) GetHostname() string {
 		return x.Hostname
 	}
 	return ""
+}
+
+func (x *TaskEndpoint) GetCrashing() bool {
+	if x != nil {
+		return x.Crashing
+	}
+	return false
 }
 
 // The node has applied this version of the endpoints.
@@ -8149,7 +8168,7 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\x11unreachable_nodes\x18\b \x03(\tR\x10unreachableNodes\x12\x1a\n" +
 	"\bisolated\x18\t \x01(\bR\bisolated\x12-\n" +
 	"\x12unchanged_services\x18\n" +
-	" \x03(\tR\x11unchangedServices\"\xa7\x06\n" +
+	" \x03(\tR\x11unchangedServices\"\xcc\x06\n" +
 	"\fServiceFront\x12\x1d\n" +
 	"\n" +
 	"service_id\x18\x01 \x01(\tR\tserviceId\x12!\n" +
@@ -8170,13 +8189,14 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	"\binternal\x18\x0e \x01(\bR\binternal\x12)\n" +
 	"\x10maintenance_page\x18\x0f \x01(\tR\x0fmaintenancePage\x12H\n" +
 	"\venable_ipv6\x18\x10 \x03(\v2'.warren.v1.ServiceFront.EnableIpv6EntryR\n" +
-	"enableIpv6\x1a=\n" +
+	"enableIpv6\x12#\n" +
+	"\rexpects_tasks\x18\x11 \x01(\bR\fexpectsTasks\x1a=\n" +
 	"\x0fEnableIpv6Entry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\"E\n" +
 	"\rRevisionShare\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x18\n" +
-	"\apercent\x18\x02 \x01(\rR\apercent\"\x97\x03\n" +
+	"\apercent\x18\x02 \x01(\rR\apercent\"\xb3\x03\n" +
 	"\fTaskEndpoint\x12\x17\n" +
 	"\atask_id\x18\x01 \x01(\tR\x06taskId\x12\x1d\n" +
 	"\n" +
@@ -8192,7 +8212,8 @@ const file_warren_v1_session_proto_rawDesc = "" +
 	" \x01(\rR\vexposedPort\x12!\n" +
 	"\faccepts_ipv6\x18\v \x01(\bR\vacceptsIpv6\x12\x1a\n" +
 	"\bstarting\x18\f \x01(\bR\bstarting\x12\x1a\n" +
-	"\bhostname\x18\r \x01(\tR\bhostname\",\n" +
+	"\bhostname\x18\r \x01(\tR\bhostname\x12\x1a\n" +
+	"\bcrashing\x18\x0e \x01(\bR\bcrashing\",\n" +
 	"\x10EndpointsInForce\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion*\xa1\x01\n" +
 	"\vBlobFailure\x12\x1c\n" +

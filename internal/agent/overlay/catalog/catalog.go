@@ -23,6 +23,7 @@ type Catalog struct {
 	incoming *fullSet         // nil, except while a full set is being received in parts
 	reach    reach
 	offer    offer
+	gaps     map[*service]struct{} // the services that have a gap
 
 	// withdrawn contains the ids of this node's tasks for which Withdraw was called before Adopt or
 	// Attach. Adopt ignores these tasks, because they must not receive new connections.
@@ -85,6 +86,7 @@ type service struct {
 	// redeclared is a channel that is closed when the ports of the service change. It is nil if nobody
 	// waits for such a change.
 	redeclared chan struct{}
+	gap        gap
 }
 
 // task is a task on any node. For a task of this node, the information from the managers (endpoint)
@@ -110,6 +112,9 @@ type localTask struct {
 	exposed   uint32 // the lowest TCP port that the image exposes, or 0
 	// acceptsIPv6 is the same as TaskStatus.accepts_ipv6.
 	acceptsIPv6 bool
+	// draining is set if the current attempt has served, and this node has withdrawn it. Other nodes may
+	// still send it connections.
+	draining bool
 }
 
 // New returns an empty catalog.
@@ -134,6 +139,7 @@ func (c *Catalog) Clear() {
 	c.taken, c.hostnames = map[specs.NodePort]struct{}{}, map[string]string{}
 	c.byHostname, c.nodeNames = map[string]map[*task]struct{}{}, nil
 	c.ports, c.portsChanged, c.reach = nil, true, reach{}
+	c.gaps = map[*service]struct{}{}
 	c.clearChanges()
 	c.clearUnrecorded()
 }

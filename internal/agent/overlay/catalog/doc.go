@@ -6,7 +6,8 @@
 // information earlier than the managers. The catalog has three outputs: the input of the packet
 // rules, complete or as changes (rules.go), the directory from which DNS queries are answered
 // (names.go, hostnames.go), and the services with routes, for warren-ingress (web.go). shares.go
-// decides how new connections are divided among the tasks of a service.
+// decides how new connections are divided among the tasks of a service, and gaps.go when they wait
+// for a task.
 //
 // The package has no side effects and never waits.
 package catalog

@@ -53,6 +53,7 @@ func (c *Catalog) Attach(t *warrenv1.Task, hostPorts []*warrenv1.PortSpec, addr 
 	}
 	c.portsChanged = c.portsChanged || len(known.local.hostPorts)+len(hostPorts) > 0
 	known.local.slot, known.local.revision, known.local.hostPorts = t.GetSlot(), t.GetRevision(), hostPorts
+	known.local.draining = false
 	c.setAddr(known, addr)
 	c.markChanged(known)
 }
@@ -73,7 +74,7 @@ func (c *Catalog) setServing(id string, serving bool) {
 			c.withdrawn[id] = struct{}{}
 		}
 	case t.local.serving != serving:
-		t.local.serving = serving
+		t.local.serving, t.local.draining = serving, !serving
 		c.markChanged(t)
 	}
 }

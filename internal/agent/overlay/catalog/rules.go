@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/cuemby/warren/internal/agent/overlay/rules/traffic"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -15,10 +16,11 @@ import (
 func (c *Catalog) All() (traffic.Set, uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.clearChanges()
+	defer c.clearChanges()
 	var all traffic.Set
 	for _, id := range slices.Sorted(maps.Keys(c.services)) {
-		if s := c.services[id]; s.endpoint != nil {
+		s := c.services[id]
+		if c.updateGap(s, time.Now()); s.endpoint != nil {
 			all.Services = append(all.Services, c.serviceRules(s))
 		}
 	}
@@ -36,8 +38,14 @@ func (c *Catalog) Changes() (traffic.Change, uint64, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var change traffic.Change
+	now := time.Now()
+	c.markEndedGaps(now)
 	for id := range c.changed.services {
-		if s := c.services[id]; s != nil && s.endpoint != nil {
+		s := c.services[id]
+		if s != nil {
+			c.updateGap(s, now)
+		}
+		if s != nil && s.endpoint != nil {
 			change.Services = append(change.Services, c.serviceRules(s))
 		} else {
 			change.RemovedServices = append(change.RemovedServices, id)
@@ -63,7 +71,7 @@ func (c *Catalog) clearChanges() {
 
 // serviceRules returns a service in the form that the packet rules need.
 func (c *Catalog) serviceRules(s *service) traffic.Service {
-	balanced := traffic.Service{ID: s.id, VIP: s.vip(), Fixed: s.fixedAddrs()}
+	balanced := traffic.Service{ID: s.id, VIP: s.vip(), Fixed: s.fixedAddrs(), Held: s.gap.holds, HeldIPv6: s.gap.holds && s.gap.ipv6}
 	c.setEndpoints(s, &balanced)
 	for _, p := range portsOf(s.endpoint) {
 		if _, taken := c.taken[specs.NewNodePort(p)]; !taken {
@@ -77,7 +85,7 @@ func (c *Catalog) serviceRules(s *service) traffic.Service {
 
 // taskRules returns a task in the form that the packet rules need.
 func (c *Catalog) taskRules(t *task) traffic.Task {
-	member := traffic.Task{Addr: t.addr, Local: t.local != nil, Networks: t.networks(), Internal: t.service.internal}
+	member := traffic.Task{Addr: t.addr, Local: t.local != nil, Networks: t.networks(), Internal: t.service.internal, Held: t.held()}
 	if t.local == nil || !t.serving() {
 		return member
 	}

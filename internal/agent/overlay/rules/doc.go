@@ -12,6 +12,7 @@
 //   - iptables applies the facts if the kernel has no nftables, and maintains the few chains in
 //     tables that other programs use too;
 //   - conntrack deletes connections that can no longer continue;
+//   - queue holds new connections while their service restarts (hold.go);
 //   - netfilter gives access to the network namespace that contains the rules.
 //
 // The package owns the nftables tables warren-a and warren-b, for IPv4 and for IPv6, and the chains

@@ -68,6 +68,7 @@ type Rules struct {
 	node    traffic.Node
 	ns      netfilter.Namespace
 	kind    Backend
+	changed chan struct{} // readable if the rules have changed: see Hold
 
 	mu   sync.Mutex // protects the rules of both IP versions
 	ipv4 *version
@@ -89,7 +90,7 @@ func Open(ctx context.Context, node traffic.Node, options Options) (*Rules, erro
 	if err != nil {
 		return nil, err
 	}
-	r := &Rules{log: options.Logger, recheck: options.Recheck, foreign: options.Foreign, node: node, ns: ns}
+	r := &Rules{log: options.Logger, recheck: options.Recheck, foreign: options.Foreign, node: node, ns: ns, changed: make(chan struct{}, 1)}
 	if r.foreign == nil {
 		r.foreign = func() {}
 	}
@@ -107,6 +108,9 @@ func Open(ctx context.Context, node traffic.Node, options Options) (*Rules, erro
 	turn := new(sync.Mutex)
 	for _, v := range r.versions() {
 		v.cutter = conntrack.Start(v.node, ns, r.log, turn, r.queryFacts(v))
+		if err := v.backend.ProbeQueue(); err != nil {
+			r.log.InfoContext(ctx, "new connections do not wait for tasks that restart", "error", err)
+		}
 	}
 	r.log.InfoContext(ctx, "packet rules opened", "backend", string(r.kind), "iptables", r.ipv4.shared.Describe(), "ipv6", r.ipv6 != nil)
 	return r, nil
@@ -180,6 +184,7 @@ func (r *Rules) Replace(ctx context.Context, set traffic.Set) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	defer r.wakeQueue()
 	err := r.ipv4.replace(ctx, all.ForIPv4(), set.PeerPorts)
 	if r.ipv6 != nil {
 		err = errors.Join(err, r.ipv6.replace(ctx, all.ForIPv6(r.node.IPv6), nil))
@@ -218,6 +223,7 @@ func (r *Rules) Apply(ctx context.Context, change traffic.Change) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	defer r.wakeQueue()
 	err := r.applyTo(ctx, r.ipv4, change.ForIPv4())
 	if r.ipv6 != nil {
 		err = errors.Join(err, r.applyTo(ctx, r.ipv6, change.ForIPv6(r.node.IPv6)))

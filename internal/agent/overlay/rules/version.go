@@ -32,6 +32,8 @@ type backend interface {
 	// Apply updates the rules after a change. The facts already contain the change. After an error,
 	// Replace must be called.
 	Apply(context.Context, *traffic.Facts, traffic.Delta) error
+	// ProbeQueue makes Replace write rules that hold connections, or returns why the kernel cannot.
+	ProbeQueue() error
 	// Intact reports whether the rules still exist as the backend wrote them.
 	Intact(context.Context) (bool, error)
 	// IsOwnSocket reports whether a netlink notification was caused by this backend. socket is the

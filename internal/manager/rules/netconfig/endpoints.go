@@ -24,7 +24,7 @@ func ServiceFront(s *warrenv1.Service) *warrenv1.ServiceFront {
 		Shares: rolloutpolicy.Shares(s), HostPorts: s.GetSpec().GetTask().GetHostPorts(),
 		Routes: guardedRoutes(s), MaintenancePage: s.GetMaintenance().GetPage(), RevisionPorts: s.GetRevisionPorts(),
 		Stack: s.GetSpec().GetLabels()[specs.StackLabel], Compared: rolloutpolicy.Compared(s),
-		HostnameTemplate: s.GetSpec().GetTask().GetContainer().GetHostname(),
+		HostnameTemplate: s.GetSpec().GetTask().GetContainer().GetHostname(), ExpectsTasks: expectsTasks(s),
 	}
 	for _, p := range s.GetEndpoint().GetPorts() {
 		p = withTarget(p, s.GetSpec())
@@ -87,6 +87,7 @@ func ServiceFrontChanged(before, after *warrenv1.Service) bool {
 		!slices.EqualFunc(before.GetSpec().GetEndpoint().GetPorts(), after.GetSpec().GetEndpoint().GetPorts(), samePort) ||
 		!slices.EqualFunc(before.GetRevisionPorts(), after.GetRevisionPorts(), samePorts) ||
 		before.GetSpec().GetTask().GetContainer().GetHostname() != after.GetSpec().GetTask().GetContainer().GetHostname() ||
+		expectsTasks(before) != expectsTasks(after) ||
 		!sameRoutes(before.GetSpec().GetRoutes(), after.GetSpec().GetRoutes()) ||
 		!proto.Equal(before.GetMaintenance(), after.GetMaintenance()) ||
 		!proto.Equal(rolloutpolicy.Compared(before), rolloutpolicy.Compared(after)) ||
@@ -104,7 +105,7 @@ func TaskEndpoint(t *warrenv1.Task) *warrenv1.TaskEndpoint {
 		Address: t.GetStatus().GetAddress(), Serving: Serving(t), Withdrawn: !lifecycle.Wanted(t),
 		Revision: t.GetRevision(), ClosedPorts: t.GetStatus().GetClosedPorts(),
 		ExposedPort: t.GetStatus().GetExposedPort(), AcceptsIpv6: t.GetStatus().GetAcceptsIpv6(),
-		Starting: starting(t),
+		Starting: starting(t), Crashing: crashing(t),
 	}
 }
 
@@ -158,5 +159,6 @@ func TaskEndpointChanged(before, after *warrenv1.Task) bool {
 	}
 	b, a := TaskEndpoint(before), TaskEndpoint(after)
 	return (b == nil) != (a == nil) || b.GetServing() != a.GetServing() || b.GetWithdrawn() != a.GetWithdrawn() || b.GetAddress() != a.GetAddress() || b.GetExposedPort() != a.GetExposedPort() || b.GetAcceptsIpv6() != a.GetAcceptsIpv6() || b.GetStarting() != a.GetStarting() ||
+		b.GetCrashing() != a.GetCrashing() ||
 		!slices.EqualFunc(b.GetClosedPorts(), a.GetClosedPorts(), func(a, b *warrenv1.TaskPort) bool { return proto.Equal(a, b) })
 }

@@ -3,8 +3,11 @@ package iptables
 import (
 	"bytes"
 	"context"
+	"errors"
 	"slices"
+	"strconv"
 
+	"github.com/cuemby/warren/internal/agent/overlay/rules/queue"
 	"github.com/cuemby/warren/internal/agent/overlay/rules/traffic"
 )
 
@@ -17,6 +20,26 @@ type Backend struct {
 	// bridged is true if the rules were written for a machine on which the kernel applies them also
 	// to packets that stay on a bridge (FiltersBridgedPackets).
 	bridged bool
+	queues  bool // see ProbeQueue
+}
+
+// holdChain sends new TCP connections to package queue, with holdRule.
+const holdChain = "WARREN-HOLD"
+
+var holdRule = []string{"-p", "tcp", "--syn", "-j", "NFQUEUE", "--queue-num", strconv.Itoa(queue.Number), "--queue-bypass"}
+
+// ProbeQueue returns an error if the kernel cannot queue packets. Otherwise, the next Replace writes
+// rules that hold connections.
+func (b *Backend) ProbeQueue() error {
+	const chain = "WARREN-PROBE"
+	err := b.shared.ns.Run(func() error {
+		if err := b.shared.ensureChain(chain); err != nil {
+			return err
+		}
+		return errors.Join(b.shared.tables.Append("filter", chain, holdRule...), b.shared.tables.ClearAndDeleteChain("filter", chain))
+	})
+	b.queues = err == nil
+	return err
 }
 
 // NewBackend returns a Backend that works together with the given Shared. From now on, this Shared
@@ -30,7 +53,7 @@ func NewBackend(shared *Shared) *Backend {
 // needed. Call Shared.Ensure afterwards to create the jumps to the chains.
 func (b *Backend) Replace(ctx context.Context, f *traffic.Facts) error {
 	bridged := b.shared.ns.FiltersBridgedPackets(byte(b.shared.family))
-	wants := render(f, bridged)
+	wants := render(f, bridged, b.queues)
 	var input bytes.Buffer
 	err := b.shared.ns.Run(func() error {
 		if err := b.shared.ensureChain(UserChain); err != nil {
@@ -68,7 +91,7 @@ func (b *Backend) Replace(ctx context.Context, f *traffic.Facts) error {
 // Apply computes all chains from the facts and writes those that have changed. After an error the
 // state of the chains is unknown: call Replace.
 func (b *Backend) Apply(ctx context.Context, f *traffic.Facts, _ traffic.Delta) error {
-	wants := render(f, b.bridged)
+	wants := render(f, b.bridged, b.queues)
 	if input := b.rules.changesTo(wants); len(input) > 0 {
 		if err := b.shared.restore(ctx, input); err != nil {
 			return err

@@ -20,8 +20,9 @@ const trieFan = 16
 // render returns the iptables chains that implement the facts. The rules have the same effect as
 // those in schema.go of package nft. iptables itself has no sets, so each set becomes a trie: a
 // tree of chains, in which each chain checks four more bits of an address. So the kernel evaluates
-// only a few dozen rules to find one of thousands of addresses.
-func render(f *traffic.Facts, bridged bool) ruleset {
+// only a few dozen rules to find one of thousands of addresses. Connections are held only
+// if `queues` is true.
+func render(f *traffic.Facts, bridged, queues bool) ruleset {
 	n := f.Node
 	r := ruleset{"filter": {}, "nat": {}, "raw": {}}
 	add := func(table, chain string, format string, args ...any) {
@@ -67,6 +68,11 @@ func render(f *traffic.Facts, bridged bool) ruleset {
 	add("nat", "WARREN-OUT", "-d %s -j RETURN", n.NodeRange)
 	add("nat", "WARREN-OUT", "-d %s -j RETURN", n.VIPRange)
 	add("nat", "WARREN-OUT", "-j MASQUERADE")
+
+	add("nat", "WARREN-POSTROUTING", "-o %s -j WARREN-HELD", n.Bridge) // must be last: see addHold of package nft
+	if r["nat"][holdChain] = nil; queues {
+		add("nat", holdChain, "%s", strings.Join(holdRule, " "))
+	}
 
 	add("filter", forwardChain, "-j %s", UserChain)
 	for _, end := range []string{"-i " + n.Bridge, "-o " + n.Bridge, "-i " + n.Device, "-o " + n.Device} {
@@ -169,8 +175,11 @@ func (r ruleset) ports(f *traffic.Facts) {
 // weightedRules returns one rule for each endpoint of a pool. The rules match connections at
 // random, so that each endpoint receives its share. With n equal endpoints, the first rule matches
 // one connection in n, the second rule one in n-1 of the remaining connections, and the last rule
-// all that remain.
+// all that remain. For a pool whose connections are held, the only rule leads to the queue.
 func weightedRules[T comparable](from traffic.Pool[T], rule func(T) string) []string {
+	if from.Held {
+		return []string{"-j " + holdChain}
+	}
 	rules, chances := make([]string, 0, len(from.All)), from.Probabilities()
 	for i, one := range from.All {
 		text := rule(one)
@@ -184,7 +193,7 @@ func weightedRules[T comparable](from traffic.Pool[T], rule func(T) string) []st
 
 func (r ruleset) tasks(f *traffic.Facts) {
 	n := f.Node
-	var local, remote, internal []netip.Addr
+	var local, remote, internal, held []netip.Addr
 	inNetwork := map[string][]netip.Addr{}
 	mixOf := map[netip.Addr]string{}
 	mixes := map[string][]string{}
@@ -199,6 +208,9 @@ func (r ruleset) tasks(f *traffic.Facts) {
 		local = append(local, addr)
 		if m.Internal {
 			internal = append(internal, addr)
+		}
+		if m.Held {
+			held = append(held, addr)
 		}
 		mix := traffic.Digest(strings.Join(m.Networks, "\x00"))
 		mixOf[addr], mixes[mix] = mix, m.Networks
@@ -216,6 +228,7 @@ func (r ruleset) tasks(f *traffic.Facts) {
 	})
 	r.trie("nat", "WARREN-INTERNAL", "-s", n.Subnet, hostPrefixes(internal), each("-s % -j WARREN-TO-NODE"))
 	r.trie("filter", "WARREN-INTERNAL", "-s", n.Subnet, hostPrefixes(internal), each("-s % -g WARREN-REFUSE"))
+	r.trie("nat", "WARREN-HELD", "-d", n.Subnet, hostPrefixes(held), each("-d % -j "+holdChain))
 	_, nobody := cover(n.Subnet, sortedAddrs(append(local, n.Addr)))
 	r.trie("filter", "WARREN-NOBODY", "-d", n.Subnet, nobody, each("-d % -g WARREN-REFUSE"))
 	known, _ := cover(n.NodeRange, sortedAddrs(remote))

@@ -39,11 +39,11 @@ func TestIptablesChangesMatchFullReplacement(t *testing.T) {
 			c := traffictest.Change(t, n)
 			history.Add(c)
 			f.Apply(c)
-			r.apply(render(f, false))
+			r.apply(render(f, false, true))
 		}
 		fresh := traffic.NewFacts(n)
 		fresh.Apply(history.AsOneChange(t))
-		if want := render(fresh, false); !reflect.DeepEqual(r, want) {
+		if want := render(fresh, false, true); !reflect.DeepEqual(r, want) {
 			t.Errorf("one by one:\n%v\nall at once:\n%v", r, want)
 		}
 	})

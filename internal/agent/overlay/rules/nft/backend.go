@@ -54,6 +54,7 @@ type Backend struct {
 
 	restricted bool               // forwarded packets that are not Warren's are dropped
 	peerPorts  []traffic.PeerPort // those of the last Replace
+	enqueue    expr.Any           // see ProbeQueue; nil if the kernel cannot queue packets
 }
 
 // New returns the backend of a node whose rules are in the namespace ns. If the node is the result of
@@ -71,6 +72,7 @@ func (b *Backend) Restrict() { b.restricted = true }
 func (b *Backend) schema() schema {
 	s := schemaOf(b.node, b.ns.FiltersBridgedPackets(byte(b.ip.family)), b.restricted)
 	s.addPeerPorts(b.node, b.peerPorts)
+	s.addHold(b.ip, b.enqueue)
 	return s
 }
 

@@ -34,13 +34,14 @@ import (
 //	sinks        local task                    go to the chain to-H
 //	local        local task, same task         a set, to detect a task that connects to itself. It also
 //	                                           contains the pair of a task's public and overlay address
+//	held         local task                    a set: tasks whose new TCP connections wait
 //	remote       task of another node          a set
 //	net-H        member of a network           a set; there is one for each network
 //
 // A slot is the number of an endpoint, from 0 to N-1. The chains vip-N, open-N, port-N and
 // own-N choose a slot at random. If the endpoints have weighted shares, the chains vip-mix-…,
 // open-mix-…, port-mix-… and own-mix-… are used instead. They first choose a share, and then a slot
-// of this share.
+// of this share. Without endpoints, a VIP or port can lead to the chain "hold": see hold.go.
 //
 // There is one chain for each number of endpoints, so all endpoints of a VIP receive exactly equal
 // parts. Weighted shares are exact too: the first choice follows the weights, and the second is
@@ -67,6 +68,7 @@ const (
 	sinksMap      = "sinks"
 	localSet      = "local"
 	remoteSet     = "remote"
+	heldSet       = "held"
 )
 
 // preparedSlots is the largest number of endpoints for which a new table already has chains. Chains
@@ -238,7 +240,7 @@ func (l *layout) setChain(s *changeset, from element, before, after chain, use f
 	s.added = append(s.added, from)
 	if len(after.parts) > 0 {
 		use(after)
-	} else if _, stands := l.slots[after.name]; !stands {
+	} else if _, stands := l.slots[after.name]; !stands && after.name != holdChain {
 		l.slots[after.name] = after
 		s.slotChains = append(s.slotChains, after)
 	}
@@ -297,6 +299,9 @@ func (l *layout) memberElements(addr netip.Addr, m *traffic.Member, count func(c
 	if m.Internal {
 		elements = append(elements, element{set: internalSet, key: key})
 	}
+	if m.Held {
+		elements = append(elements, element{set: heldSet, key: key})
+	}
 	mix := traffic.Digest(strings.Join(m.Networks, "\x00"))
 	return append(elements,
 		element{set: localSet, key: key + key},
@@ -306,9 +311,11 @@ func (l *layout) memberElements(addr netip.Addr, m *traffic.Member, count func(c
 
 // chainOf returns the chain that chooses an endpoint of a pool. The chain depends only on the
 // number of endpoints or, if the pool has parts, on the sizes and weights of the parts. For an
-// empty pool, chainOf returns the zero chain.
+// empty pool whose connections are not held, chainOf returns the zero chain.
 func chainOf[T comparable](kind string, p traffic.Pool[T]) chain {
 	switch {
+	case p.Held:
+		return chain{name: holdChain}
 	case len(p.All) == 0:
 		return chain{}
 	case len(p.Parts) == 0:

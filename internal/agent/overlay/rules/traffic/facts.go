@@ -30,6 +30,7 @@ type Member struct {
 	Local    bool     // runs on this node
 	Networks []string // ids, sorted and unique
 	Internal bool     // a local task that cannot connect to the outside
+	Held     bool     // see Task.Held
 }
 
 // Diff contains a value in Facts, such as the endpoints of a VIP, before and after a change.
@@ -65,7 +66,7 @@ type Facts struct {
 	PeerPorts []PeerPort
 
 	// The results, which other packages read: the endpoints of each VIP and port, and the networks
-	// of each task. A VIP or port without endpoints has no entry.
+	// of each task. A VIP or port without endpoints has no entry, unless its connections are held.
 	VIPs     map[netip.Addr]Pool[netip.Addr]
 	VIPPorts map[VIPPort]Pool[netip.Addr] // only ports whose endpoints differ from those of the VIP
 	Ports    map[NodePort]Pool[netip.AddrPort]
@@ -179,7 +180,7 @@ func (f *Facts) Apply(c Change) Delta {
 		d.Tasks[t.Addr] = was
 	}
 	maps.DeleteFunc(d.Tasks, func(_ netip.Addr, t Diff[*Member]) bool {
-		return t.Before != nil && t.After != nil && t.Before.Local == t.After.Local &&
+		return t.Before != nil && t.After != nil && t.Before.Local == t.After.Local && t.Before.Held == t.After.Held &&
 			t.Before.Internal == t.After.Internal && slices.Equal(t.Before.Networks, t.After.Networks)
 	})
 
@@ -207,6 +208,14 @@ func (f *Facts) Targets(p NodePort) Pool[netip.AddrPort] {
 	return f.Ports[NodePort{Port: p.Port}]
 }
 
+// Holds reports whether new TCP connections to a VIP, or to a port of this node, wait for an endpoint.
+func (f *Facts) Holds(to netip.AddrPort) bool {
+	if f.Node.VIPRange.Contains(to.Addr()) {
+		return f.VIPs[to.Addr()].Held
+	}
+	return f.Targets(NodePort{to.Addr(), Port{TCP, to.Port()}}).Held
+}
+
 // touched contains the VIPs and ports whose facts must be computed again after a change.
 type touched struct {
 	vips     map[netip.Addr]bool
@@ -224,7 +233,7 @@ func update[K, V comparable](known map[K]Pool[V], touched map[K]bool, now func(K
 			continue
 		}
 		changed[key] = Diff[Pool[V]]{before, after}
-		if len(after.All) == 0 {
+		if len(after.All) == 0 && !after.Held {
 			delete(known, key)
 		} else {
 			known[key] = after
@@ -295,7 +304,7 @@ func (f *Facts) removeTask(addr netip.Addr, changed touched) {
 func (f *Facts) addTask(t Task, changed touched) {
 	t.HostPorts = slices.Clone(t.HostPorts)
 	f.tasks[t.Addr] = t
-	f.Members[t.Addr] = &Member{Local: t.Local, Networks: sortedUnique(t.Networks), Internal: t.Local && t.Internal}
+	f.Members[t.Addr] = &Member{Local: t.Local, Networks: sortedUnique(t.Networks), Internal: t.Local && t.Internal, Held: t.Local && t.Held}
 	if t.Local {
 		f.local[t.Addr] = true
 	}
@@ -326,7 +335,10 @@ func (f *Facts) endpointsOf(vip netip.Addr) Pool[netip.Addr] {
 	if len(claims) == 0 {
 		return Pool[netip.Addr]{}
 	}
-	return f.services[slices.Min(claims)].virtualPool()
+	s := f.services[slices.Min(claims)]
+	pool := s.virtualPool()
+	pool.Held = s.Held && len(pool.All) == 0
+	return pool
 }
 
 // virtualPool returns the tasks that receive the connections to the service's virtual addresses.
@@ -368,5 +380,6 @@ func (f *Facts) targetsOf(p NodePort) Pool[netip.AddrPort] {
 		return netip.AddrPortFrom(endpoint, cmp.Or(others[endpoint], first.target))
 	})
 	pool.KeepsClient = first.keeps && len(pool.All) > 0
+	pool.Held = s.Held && len(pool.All) == 0 && p.Port.Protocol == TCP
 	return pool
 }

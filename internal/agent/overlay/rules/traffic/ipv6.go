@@ -132,7 +132,7 @@ func (s Service) forIPv6(r netip.Prefix) Service {
 		}
 		return all
 	}
-	s.VIP = dualstack.Addr(r, s.VIP)
+	s.VIP, s.Held = dualstack.Addr(r, s.VIP), s.HeldIPv6
 	s.Endpoints, s.Starting, s.Shares = addrs(s.Endpoints), addrs(s.Starting), slices.Clone(s.Shares)
 	for i := range s.Shares {
 		s.Shares[i].Endpoints = addrs(s.Shares[i].Endpoints)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/cuemby/warren/internal/model/dualstack"
 )
@@ -78,7 +79,13 @@ type Service struct {
 	IPv4Only []netip.Addr
 	// Fixed are additional virtual addresses, each for the tasks on one network.
 	Fixed []FixedAddr
+	// Held is set if new TCP connections wait while the VIP or a published port has no endpoint.
+	// HeldIPv6 is the same for IPv6.
+	Held, HeldIPv6 bool
 }
+
+// HoldTime is how long new TCP connections wait for a service that has lost its last serving task.
+const HoldTime = 5 * time.Second
 
 // Share is a group of endpoints. The weight determines how many of the service's connections the
 // group receives. Each endpoint of the group receives an equal part of them.
@@ -99,6 +106,8 @@ type Task struct {
 	// Internal is true if the task may connect only to the tasks on its networks, and to the node's DNS
 	// server. It has no effect for tasks of other nodes.
 	Internal bool
+	// Held is set if new TCP connections to this local task wait until its program is ready.
+	Held bool
 }
 
 // Published is a port of the node whose connections go to the port Target of a task.

@@ -15,6 +15,8 @@ type Pool[T comparable] struct {
 	Parts []Part
 	// KeepsClient is the same as in Published. It is false for VIPs.
 	KeepsClient bool
+	// Held is set if the pool is empty, and new TCP connections wait for an endpoint.
+	Held bool
 }
 
 // Part is a group of Size endpoints in a Pool. Its share of the new connections is Weight, divided
@@ -93,7 +95,7 @@ func mapPool[T, V comparable](p Pool[T], each func(T) V) Pool[V] {
 }
 
 func (p Pool[T]) equal(other Pool[T]) bool {
-	return slices.Equal(p.All, other.All) && slices.Equal(p.Parts, other.Parts) && p.KeepsClient == other.KeepsClient
+	return slices.Equal(p.All, other.All) && slices.Equal(p.Parts, other.Parts) && p.KeepsClient == other.KeepsClient && p.Held == other.Held
 }
 
 // Contains reports whether an endpoint is in the pool.
