@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/trust/caller"
 	"github.com/cuemby/warren/internal/trust/pki"
+	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -278,14 +280,28 @@ func (u StackUser) checkEntry(s state.Snapshot, ref string) error {
 func (u StackUser) checkChanges(before, after state.Snapshot, changes []state.Change) error {
 	for _, c := range changes {
 		if c.Before != nil && !u.owns(before, c.Before) || c.After != nil && !u.owns(after, c.After) {
-			if sameContent(c.Before, c.After) || u.renews(c) {
-				continue // the request only depends on the object, or renews the user's certificate
+			if sameContent(c.Before, c.After) || u.renews(c) || u.deletesOwnToken(c) {
+				continue // the request only depends on the object, or changes the user's own part of it
 			}
 			return u.refuse("and this would move an object to another stack, or change one there, such as a service that uses the same secret: " +
 				"ask an operator of the whole cluster")
 		}
 	}
 	return u.checkReach(before, after, changes)
+}
+
+// deletesOwnToken reports whether a change only deletes the Git token of one of the user's stacks.
+func (u StackUser) deletesOwnToken(c state.Change) bool {
+	before, is := c.Before.(*statev1.Authority)
+	after, _ := c.After.(*statev1.Authority)
+	if !is || after == nil {
+		return false
+	}
+	expected := proto.CloneOf(before)
+	maps.DeleteFunc(expected.GetSealedGitTokens(), func(stack string, _ []byte) bool {
+		return u.checkStack(stack) == nil && after.GetSealedGitTokens()[stack] == nil
+	})
+	return sameContent(expected, after)
 }
 
 // programs returns the services, schedules and volumes of the user's stacks.
