@@ -223,6 +223,9 @@ const refusalTimeout = 100 * time.Millisecond
 func Refuses(ctx context.Context, addr string) bool {
 	for range 3 {
 		conn, err := (&net.Dialer{Timeout: refusalTimeout}).DialContext(ctx, "tcp", addr)
+		if errors.Is(err, syscall.ECONNRESET) { // the connection was closed before the dial had returned
+			continue
+		}
 		if err != nil {
 			return errors.Is(err, syscall.ECONNREFUSED)
 		}
