@@ -65,7 +65,9 @@ func (h *Handler) SyncStack(ctx context.Context, req *warrenv1.SyncStackRequest,
 		status, services := judge.Git(stack), judge.OfServices(stack)
 		if !proto.Equal(status, sent.GetStatus()) || services.GetReason() != sent.GetCondition().GetReason() {
 			res := &warrenv1.SyncStackResponse{Status: status, Condition: services}
-			if f := stack.GetFollow(); f.GetDeploy() != before.GetFollow().GetDeploy() || status.GetState() == warrenv1.GitState_GIT_STATE_DEPLOYING {
+			f, was := stack.GetFollow(), before.GetFollow()
+			isNew := f.GetDeploy() != was.GetDeploy() || !proto.Equal(f.GetDeployed(), was.GetDeployed())
+			if isNew || status.GetState() == warrenv1.GitState_GIT_STATE_DEPLOYING {
 				res.Output = f.GetOutput()
 			}
 			if err := stream.Send(res); err != nil || !specs.GitIsOpen(status) {
