@@ -42,7 +42,7 @@ func checkQuotas(before, after state.Snapshot, changes []state.Change) error {
 		}
 		if err := used.CheckVolumes(quota); err != nil && used.MirroredBytes > earlier.MirroredBytes {
 			return refusal.NotPossible("stack %s cannot use that much: %s: mirror less data, "+
-				"or ask an admin to run `warrenctl stack quota %[1]s --mirrored-space SIZE`", stack, err)
+				"or raise the quota with `warrenctl stack quota %[1]s --mirrored-space SIZE`", stack, err)
 		}
 	}
 	return nil

@@ -106,7 +106,7 @@ func checkMirrorable(s state.Snapshot, volume *warrenv1.Volume) error {
 	if copies, hosts := usableCopies(s, volume); len(copies) > 1 {
 		return refusal.NotPossible("volume %s has separate copies on %s, but a mirrored volume has the same data on all nodes: "+
 			"back them up, remove the services that use them, delete all copies but one with `warrenctl volume rm %[1]s --node NODE`, "+
-			"and deploy again", name, strings.Join(hosts, ", "))
+			"and deploy again with one replica", name, strings.Join(hosts, ", "))
 	}
 	return nil
 }
