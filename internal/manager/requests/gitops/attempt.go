@@ -153,6 +153,7 @@ func (a *attempt) deploy(ctx context.Context, unit net.Conn, fetched gitsource.F
 	})
 	// The unit's calls must not inherit the values of the user's call, such as its headers.
 	calls := caller.With(context.Background(), caller.From(a.withRights(ctx)))
+	//nolint:staticcheck // its replacement needs a listener, and does not return when the connection ends
 	new(http2.Server).ServeConn(unit, &http2.ServeConnOpts{
 		Context: stackops.WithCommit(calls, fetched.Commit, a.follow), Handler: mux,
 		BaseConfig: &http.Server{ErrorLog: slog.NewLogLogger(a.Logger.Handler(), slog.LevelDebug)},

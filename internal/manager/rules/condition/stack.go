@@ -22,7 +22,7 @@ func (s Judge) OfStack(stack *warrenv1.Stack) *warrenv1.Condition {
 	_, _, from := GitProblem(stack.GetFollow())
 	s.validUntil(c, from)
 	git := slices.DeleteFunc(s.gitCauses(stack), func(c cause) bool { return c.state != Degraded && c.state != Changing })
-	if failed := append(git, s.failedSchedules(stack)...); len(failed) > 0 {
+	if failed := slices.Concat(git, s.failedSchedules(stack)); len(failed) > 0 {
 		degraded := s.fromCauses(failed, time.Time{})
 		degraded.ValidUntil = c.GetValidUntil()
 		return degraded
