@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/cuemby/warren/internal/agent/overlay/rules/netfilter"
 	"github.com/cuemby/warren/internal/agent/overlay/rules/queue"
 	"github.com/cuemby/warren/internal/agent/overlay/rules/traffic"
 )
@@ -31,15 +32,14 @@ var holdRule = []string{"-p", "tcp", "--syn", "-j", "NFQUEUE", "--queue-num", st
 // ProbeQueue returns an error if the kernel cannot queue packets. Otherwise, the next Replace writes
 // rules that hold connections.
 func (b *Backend) ProbeQueue() error {
-	const chain = "WARREN-PROBE"
-	err := b.shared.ns.Run(func() error {
-		if err := b.shared.ensureChain(chain); err != nil {
-			return err
-		}
-		return errors.Join(b.shared.tables.Append("filter", chain, holdRule...), b.shared.tables.ClearAndDeleteChain("filter", chain))
-	})
+	// In the node's namespace, the rule would create a table that must not stay.
+	scratch, err := netfilter.NewNamespace()
+	if err != nil {
+		return err
+	}
+	err = scratch.Run(func() error { return b.shared.tables.Append("filter", "OUTPUT", holdRule...) })
 	b.queues = err == nil
-	return err
+	return errors.Join(err, scratch.Close())
 }
 
 // NewBackend returns a Backend that works together with the given Shared. From now on, this Shared
