@@ -94,6 +94,7 @@ var says = []string{
 	"stack config", "stack import", // Compose files
 	"schedule create", "schedule update", "schedule run", "schedule pause", "schedule resume", "schedule rm",
 	"volume create", "volume adopt", "volume rm", "volume backup", "volume restore", "volume move", "volume mirror", "volume accept",
+	"__git",                         // only for the managers' units
 	"stack follow", "stack encrypt", // the story git checks -o json, because it needs systemd
 	"volume repair", "stack mirror", // stack-mirror.txtar checks the plan's -o json, because it needs nodes with DRBD
 	"cluster init", "cluster create", "cluster upgrade", "machine add", "machine rm", "cluster update", "cluster join", "cluster leave", "cluster unlock", "cluster restore", "cluster recover", "cluster backup save", "cluster ca rotate",

@@ -292,7 +292,7 @@ func TestConversionRefusesUnclearData(t *testing.T) {
 	_, err := lastOf(l.MirrorVolume(t.Context(), &warrenv1.MirrorVolumeRequest{Name: "data"}))
 	Refused(t, err, connect.CodeInvalidArgument, "--size")
 	_, err = lastOf(l.MirrorVolume(t.Context(), &warrenv1.MirrorVolumeRequest{Name: "data", SizeBytes: 1 << 30}))
-	Refused(t, err, connect.CodeFailedPrecondition, "different copies on n1, n2")
+	Refused(t, err, connect.CodeFailedPrecondition, "separate copies on n1, n2")
 	if m := l.Store.Snapshot().Mirror("v1"); m != nil {
 		t.Errorf("got %v", m)
 	}
