@@ -165,7 +165,7 @@ func (c clone) git(ctx context.Context, args ...string) (string, error) {
 	case errors.Is(err, exec.ErrNotFound):
 		return "", errors.New("the leader's machine has no git: install the package git on all managers")
 	case c.isFull() || strings.Contains(string(complaint), "No space left on device"):
-		return "", refusedError{fmt.Errorf("%w; your own Git server sends single folders only after "+
+		return "", refusedError{fmt.Errorf("%w; if you run the Git server, allow it to send single folders with "+
 			"`git config uploadpack.allowFilter true` and `git config uploadpack.allowAnySHA1InWant true`", errTooLarge)}
 	default:
 		return "", fmt.Errorf("git %s: %s", args[0], cmp.Or(brief(string(complaint)), err.Error()))

@@ -34,7 +34,7 @@ func (d *commitDeploy) unavailable(path string) (why string, meant bool) {
 	return "", false
 }
 
-// maxLinks is the number of links that Linux follows in one path.
+// maxLinks is the largest number of symbolic links that Linux follows in one path.
 const maxLinks = 40
 
 // followLinks is like filepath.EvalSymlinks, but also works if the target does not exist.

@@ -33,7 +33,7 @@ func (r *reader) references(f *file) {
 			}
 			path := r.abs(f.dir, name)
 			if _, err := os.Stat(path); err != nil {
-				r.problem(p.Position, "%s: %s", name, r.missingLink(name, path))
+				r.problem(p.Position, "%s: %s", name, r.missingReference(name, path))
 				p.remove()
 				continue
 			}
@@ -62,8 +62,8 @@ func (r *reader) references(f *file) {
 	}
 }
 
-// missingLink returns the problem of an included or extended file that does not exist.
-func (r *reader) missingLink(name, path string) string {
+// missingReference returns the error text for a missing file that `include` or `extends` names.
+func (r *reader) missingReference(name, path string) string {
 	if strings.Contains(name, "://") {
 		return "Warren reads only local files: download it first"
 	}
@@ -89,7 +89,7 @@ func (r *reader) extended(f *file, name string, depth int) *entry {
 		if path, ok := extends.at("file").string(); ok {
 			path = r.abs(f.dir, path)
 			if _, err := os.Stat(path); err != nil {
-				r.problem(extends.keys["file"].Position, "%s: %s", r.relative(path), r.missingLink(path, path))
+				r.problem(extends.keys["file"].Position, "%s: %s", r.relative(path), r.missingReference(path, path))
 				extends.remove()
 				return service
 			}

@@ -175,7 +175,7 @@ func (r ruleset) ports(f *traffic.Facts) {
 // weightedRules returns one rule for each endpoint of a pool. The rules match connections at
 // random, so that each endpoint receives its share. With n equal endpoints, the first rule matches
 // one connection in n, the second rule one in n-1 of the remaining connections, and the last rule
-// all that remain. For a pool whose connections are held, the only rule leads to the queue.
+// all that remain. If the pool's connections are held, the result is a single jump to holdChain.
 func weightedRules[T comparable](from traffic.Pool[T], rule func(T) string) []string {
 	if from.Held {
 		return []string{"-j " + holdChain}

@@ -16,7 +16,7 @@ import (
 const holdChain = "hold"
 
 // addHold adds the rules that send new TCP connections to package queue. They are in NAT chains, which
-// only the first packet of a connection passes. Without `enqueue`, no connection waits.
+// only the first packet of a connection passes. If `enqueue` is nil, no connection waits.
 func (s *schema) addHold(ip ipVersion, enqueue expr.Any) {
 	s.sets = append(s.sets, &nftables.Set{Name: heldSet, KeyType: ip.addr})
 	s.regular = append(s.regular, regularChain{name: holdChain})
