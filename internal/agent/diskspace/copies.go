@@ -23,9 +23,10 @@ const (
 	// firstRetry to copyRetry.
 	firstRetry = 2 * time.Second
 	copyRetry  = time.Minute
-	// tasksFirst is how long the copy of an image waits at most until no task waits for its own image.
-	tasksFirst = time.Minute
-	taskPause  = time.Second
+	// urgentFirst is how long an image waits at most for the transfers of more urgent images.
+	urgentFirst = time.Minute
+	// startPause is the time between two checks whether a new agent has listed its images.
+	startPause = time.Second
 )
 
 // CopyEngine stores images for other nodes. The runtime implements it.
@@ -36,6 +37,7 @@ type CopyEngine interface {
 	NoteCopy(ctx context.Context, image images.StoredImage, keep bool) error
 	Copy(ctx context.Context, image string, whole bool) error
 	Pull(ctx context.Context, image string, progress func(string)) (workload.Image, error)
+	AwaitPulls(ctx context.Context)
 	CheckRoom(ctx context.Context, size uint64, free float64) error
 }
 
@@ -48,6 +50,7 @@ type Copies struct {
 	Logger *slog.Logger
 
 	due, upcomingDue chan struct{} // readable if the list has changed
+	prefetching      chan struct{} // full while Prefetch has images to pull
 
 	failures map[string]*failure // by digest; only Run uses it
 
@@ -69,7 +72,8 @@ type failure struct {
 func NewCopies(engine CopyEngine, tasks func() []supervisor.TaskInfo, logger *slog.Logger) *Copies {
 	return &Copies{
 		Engine: engine, Tasks: tasks, Logger: logger,
-		due: make(chan struct{}, 1), upcomingDue: make(chan struct{}, 1), failures: map[string]*failure{},
+		due: make(chan struct{}, 1), upcomingDue: make(chan struct{}, 1), prefetching: make(chan struct{}, 1),
+		failures: map[string]*failure{},
 	}
 }
 
@@ -105,7 +109,7 @@ func (c *Copies) Run(ctx context.Context) {
 			return
 		}
 		if _, _, known := c.Engine.Held(); !known { // the agent has just started
-			retry = time.After(taskPause)
+			retry = time.After(startPause)
 			continue
 		}
 		c.mu.Lock()
@@ -147,7 +151,7 @@ func (c *Copies) apply(ctx context.Context, keep []*warrenv1.KeepImage) (next ti
 			delete(c.failures, digest)
 		} else if f := c.failures[digest]; f == nil || !time.Now().Before(f.until) {
 			if !strings.HasPrefix(image.GetImage(), specs.FilesRegistry+"/") { // a deploy waits for the copy of its files
-				c.waitForTasks(ctx)
+				c.yield(ctx)
 			}
 			err := c.get(ctx, image)
 			if ctx.Err() != nil {
@@ -229,16 +233,15 @@ func (c *Copies) has(image *warrenv1.KeepImage) bool {
 	})
 }
 
-// waitForTasks waits until no task waits for its image, so that copies do not delay tasks.
-func (c *Copies) waitForTasks(ctx context.Context) {
-	preparing := func(t supervisor.TaskInfo) bool {
-		return t.Status.GetState() == warrenv1.TaskState_TASK_STATE_PREPARING && !t.Status.GetPrepared()
+// yield waits until the node has the images of its current and waiting tasks, so that a copy does not
+// delay them.
+func (c *Copies) yield(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, urgentFirst)
+	defer cancel()
+	select {
+	case c.prefetching <- struct{}{}:
+		<-c.prefetching
+	case <-ctx.Done():
 	}
-	for waited := time.Duration(0); waited < tasksFirst && slices.ContainsFunc(c.Tasks(), preparing); waited += taskPause {
-		select {
-		case <-time.After(taskPause):
-		case <-ctx.Done():
-			return
-		}
-	}
+	c.Engine.AwaitPulls(ctx)
 }

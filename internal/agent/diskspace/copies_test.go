@@ -11,20 +11,20 @@ import (
 	"time"
 
 	"github.com/cuemby/warren/internal/agent/images"
-	"github.com/cuemby/warren/internal/agent/tasks/supervisor"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
 // copyEngine is a node that stores images.
 type copyEngine struct {
-	mu      sync.Mutex
-	stored  map[string]bool // whether each image is marked as a copy, by digest
-	missing []*warrenv1.MissingImage
-	copied  []string
-	pulled  []string
-	full    bool
-	checks  int             // the calls of CheckRoom
-	lost    map[string]bool // images without a source
+	mu       sync.Mutex
+	stored   map[string]bool // whether each image is marked as a copy, by digest
+	missing  []*warrenv1.MissingImage
+	copied   []string
+	pulled   []string
+	full     bool
+	checks   int             // the calls of CheckRoom
+	lost     map[string]bool // images without a source
+	taskPull chan struct{}   // closed when a task has pulled its image; nil if no task pulls
 }
 
 // set changes what the engine does.
@@ -77,6 +77,16 @@ func (e *copyEngine) Copy(_ context.Context, image string, _ bool) error {
 	return nil
 }
 
+func (e *copyEngine) AwaitPulls(ctx context.Context) {
+	var done chan struct{}
+	if e.set(func() { done = e.taskPull }); done != nil {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
+	}
+}
+
 func (e *copyEngine) CheckRoom(_ context.Context, _ uint64, free float64) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -90,13 +100,8 @@ func (e *copyEngine) CheckRoom(_ context.Context, _ uint64, free float64) error 
 func TestCopiesOfImages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		engine := &copyEngine{stored: map[string]bool{"a": false, "old": true}, lost: map[string]bool{"lost": true}}
-		var mu sync.Mutex
-		state := warrenv1.TaskState_TASK_STATE_PREPARING
-		copies := NewCopies(engine, func() []supervisor.TaskInfo {
-			mu.Lock()
-			defer mu.Unlock()
-			return []supervisor.TaskInfo{{Status: &warrenv1.TaskStatus{State: state}}}
-		}, slog.New(slog.DiscardHandler))
+		engine.taskPull = make(chan struct{})
+		copies := NewCopies(engine, nil, slog.New(slog.DiscardHandler))
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		go func() {
@@ -119,10 +124,7 @@ func TestCopiesOfImages(t *testing.T) {
 		if !engine.stored["a"] || engine.stored["old"] || len(engine.copied) != 0 {
 			t.Errorf("while a task waits for its image: %v, copied %q", engine.stored, engine.copied)
 		}
-		mu.Lock()
-		state = warrenv1.TaskState_TASK_STATE_RUNNING
-		mu.Unlock()
-		time.Sleep(2 * taskPause)
+		close(engine.taskPull)
 		synctest.Wait()
 		if !slices.Equal(engine.copied, []string{"b"}) || !engine.stored["b"] || len(engine.missing) != 1 || engine.missing[0].GetDigest() != "lost" {
 			t.Errorf("got %v, copied %q, missing %v", engine.stored, engine.copied, engine.missing)

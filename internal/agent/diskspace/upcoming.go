@@ -2,6 +2,7 @@ package diskspace
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -9,33 +10,45 @@ import (
 	"github.com/cuemby/warren/internal/model/lifecycle"
 )
 
-// Prefetch pulls and unpacks the images of tasks that wait, one after the other, until ctx ends.
+// Prefetch pulls and unpacks the images of tasks that wait, until ctx ends. It pulls one image after the
+// other, in the order of the managers' list.
 func (c *Copies) Prefetch(ctx context.Context) {
-	var done []string // the images of the list that the node has pulled
+	pulled := map[string]bool{} // for each image of the list that was tried, whether the node has it
+	var retry <-chan time.Time
 	for {
-		c.mu.Lock()
-		upcoming := c.keep.GetUpcoming()
-		c.mu.Unlock()
-		done = slices.DeleteFunc(done, func(image string) bool { return !slices.Contains(upcoming, image) })
-		var retry <-chan time.Time
-		for _, image := range upcoming {
-			if slices.Contains(done, image) {
-				continue
-			}
-			if err := c.prefetch(ctx, image); err != nil {
-				c.Logger.Debug("cannot get the image of a task that waits", "image", image, "error", err)
-				retry = time.After(copyRetry)
-				continue
-			}
-			done = append(done, image)
-		}
 		select {
 		case <-c.upcomingDue:
 		case <-retry:
+			retry = nil
+			maps.DeleteFunc(pulled, func(_ string, has bool) bool { return !has })
 		case <-ctx.Done():
 			return
 		}
+		c.prefetching <- struct{}{}
+		for image := c.nextUpcoming(pulled); image != "" && ctx.Err() == nil; image = c.nextUpcoming(pulled) {
+			err := c.prefetch(ctx, image)
+			if pulled[image] = err == nil; err != nil && retry == nil {
+				c.Logger.Debug("cannot get the image of a task that waits", "image", image, "error", err)
+				retry = time.After(copyRetry)
+			}
+		}
+		<-c.prefetching
 	}
+}
+
+// nextUpcoming returns the first image of the list that was not tried yet, or an empty string. It removes
+// the images that have left the list from `tried`.
+func (c *Copies) nextUpcoming(tried map[string]bool) string {
+	c.mu.Lock()
+	upcoming := c.keep.GetUpcoming()
+	c.mu.Unlock()
+	maps.DeleteFunc(tried, func(image string, _ bool) bool { return !slices.Contains(upcoming, image) })
+	for _, image := range upcoming {
+		if _, known := tried[image]; !known {
+			return image
+		}
+	}
+	return ""
 }
 
 // prefetch pulls one image, unless the disk is almost full.
@@ -46,7 +59,9 @@ func (c *Copies) prefetch(ctx context.Context, image string) error {
 	c.fetching, c.stopFetching = image, cancel
 	c.stopUnwanted()
 	c.mu.Unlock()
-	c.waitForTasks(ctx)
+	tasksFirst, stop := context.WithTimeout(ctx, urgentFirst)
+	defer stop()
+	c.Engine.AwaitPulls(tasksFirst)
 	if err := c.Engine.CheckRoom(ctx, 0, 1-highWater); err != nil {
 		return err
 	}

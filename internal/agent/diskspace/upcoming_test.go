@@ -27,11 +27,7 @@ func (e *copyEngine) Pull(ctx context.Context, image string, _ func(string)) (wo
 func TestPrefetchOfUpcomingImages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		engine := &copyEngine{}
-		var tasks []supervisor.TaskInfo
-		copies := NewCopies(engine, func() (now []supervisor.TaskInfo) {
-			engine.set(func() { now = tasks })
-			return now
-		}, slog.New(slog.DiscardHandler))
+		copies := NewCopies(engine, func() []supervisor.TaskInfo { return nil }, slog.New(slog.DiscardHandler))
 		go copies.Prefetch(t.Context())
 		step := func(pass time.Duration, upcoming []string, want ...string) {
 			t.Helper()
@@ -52,15 +48,36 @@ func TestPrefetchOfUpcomingImages(t *testing.T) {
 		step(pullTime/2, []string{"d:1"})
 		step(pullTime/2, []string{"d:1@sha256:d"}, "d:1")
 
-		// A task that pulls its image comes first. A held task that is prepared does not delay anything.
-		status := &warrenv1.TaskStatus{State: warrenv1.TaskState_TASK_STATE_PREPARING}
-		engine.set(func() { tasks = []supervisor.TaskInfo{{Status: status}} })
+		// A new image that is needed earlier overtakes those that wait.
+		step(pullTime/2, []string{"g:1", "h:1"})
+		step(time.Hour, []string{"g:1", "i:1", "h:1"}, "g:1", "i:1", "h:1")
+
+		// A task that pulls its image comes first.
+		engine.set(func() { engine.taskPull = make(chan struct{}) })
 		step(3*pullTime, []string{"e:1"})
-		status = &warrenv1.TaskStatus{State: warrenv1.TaskState_TASK_STATE_PREPARING, Prepared: true}
-		engine.set(func() { tasks = []supervisor.TaskInfo{{Status: status}} })
-		step(pullTime+taskPause, []string{"e:1"}, "e:1")
+		close(engine.taskPull)
+		step(pullTime, []string{"e:1"}, "e:1")
 
 		engine.set(func() { engine.full = true })
 		step(time.Hour, []string{"f:1"})
+	})
+}
+
+func TestCopyWaitsForUpcomingImages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		engine := &copyEngine{stored: map[string]bool{}}
+		copies := NewCopies(engine, func() []supervisor.TaskInfo { return nil }, slog.New(slog.DiscardHandler))
+		go copies.Prefetch(t.Context())
+		copies.Keep(&warrenv1.KeepImages{Images: []*warrenv1.KeepImage{{Image: "app@c"}}, Upcoming: []string{"a:1", "b:1"}})
+		synctest.Wait()
+		go copies.Run(t.Context())
+		for _, want := range []int{0, 1} {
+			<-time.After(pullTime * 3 / 2)
+			engine.set(func() {
+				if len(engine.copied) != want {
+					t.Errorf("after the pulls %q, got the copies %q, want %d", engine.pulled, engine.copied, want)
+				}
+			})
+		}
 	})
 }

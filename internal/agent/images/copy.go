@@ -69,6 +69,9 @@ func (c *runningCopies) cancel(name string) {
 	}
 }
 
+// AwaitPulls waits until no image is being pulled, or until ctx ends. Copies do not count.
+func (s *Store) AwaitPulls(ctx context.Context) { s.pulls.Wait(ctx) }
+
 // Copy gets an image that no task needs: all its blobs, or only those for the platform of the node. The
 // name must contain the digest. Copy does not unpack the layers. It fails if a task needs the image in the
 // meantime.

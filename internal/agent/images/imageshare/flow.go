@@ -50,7 +50,8 @@ func (f *flow) add(p []byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.received += int64(len(p))
-	if len(f.recent)+len(p) > recentBytes+recentBytes/4 && len(f.recent) > recentBytes {
+	// With twice the room, each byte is moved once. Less room would move it several times.
+	if len(f.recent)+len(p) > 2*recentBytes && len(f.recent) > recentBytes {
 		f.recent = f.recent[:copy(f.recent, f.recent[len(f.recent)-recentBytes:])]
 	}
 	f.recent = append(f.recent, p...)

@@ -36,6 +36,30 @@ func (g *Group[T]) Running(name string) bool {
 	return g.pulls[name] != nil
 }
 
+// Wait waits until no pull is running, or until ctx ends.
+func (g *Group[T]) Wait(ctx context.Context) {
+	for done := g.anyRunning(); done != nil && ctx.Err() == nil; done = g.anyRunning() {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// anyRunning returns a channel that is closed when one of the running pulls ends, or nil if none runs.
+func (g *Group[T]) anyRunning() <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, p := range g.pulls {
+		select {
+		case <-p.done: // it has just failed
+		default:
+			return p.done
+		}
+	}
+	return nil
+}
+
 // Callers returns how many callers wait for the pull of this name.
 func (g *Group[T]) Callers(name string) int {
 	g.mu.Lock()

@@ -1,6 +1,8 @@
 package imagecopies
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -34,36 +36,65 @@ type revisionKey struct {
 	revision uint64
 }
 
-// Upcoming returns the images of waiting tasks, by the nodes on which the tasks will probably run. It
-// includes the images that a takeover of a mirrored volume would need.
+// Upcoming returns the images of waiting tasks, by the nodes on which the tasks will probably run. Each list
+// is in the order in which the images are needed. It ends with the images that a takeover of a mirrored
+// volume would need.
 func (f *Forecast) Upcoming(s state.Snapshot, now time.Time) map[string][]string {
 	images, guessed := map[string][]string{}, map[revisionKey]map[string]bool{}
-	for key, nodes := range nextNodes(s, now) {
+	add := func(node string, revision *warrenv1.Revision) {
+		for _, image := range specs.RevisionImages(revision) {
+			if !slices.Contains(images[node], image) {
+				images[node] = append(images[node], image)
+			}
+		}
+	}
+	next := nextNodes(s, now)
+	for _, key := range inOrderOfNeed(s, slices.Collect(maps.Keys(next))) {
 		guessed[key] = f.guessed[key]
 		if guessed[key] == nil {
 			guessed[key] = map[string]bool{}
 		}
-		for node := range nodes {
-			if guessed[key][node] || len(guessed[key]) < maxGuesses*len(nodes) {
+		for node := range next[key] {
+			if guessed[key][node] || len(guessed[key]) < maxGuesses*len(next[key]) {
 				guessed[key][node] = true
-				images[node] = append(images[node], specs.RevisionImages(s.Revision(key.service, key.revision))...)
+				add(node, s.Revision(key.service, key.revision))
 			}
 		}
 	}
 	f.guessed = guessed
-	for id, nodes := range standbyNodes(s) {
+	standby := standbyNodes(s)
+	for _, id := range slices.Sorted(maps.Keys(standby)) {
 		service := s.Service(id)
-		for _, node := range nodes {
+		for _, node := range standby[id] {
 			if placement.Admits(service.GetSpec().GetPlacement(), s.Node(node)) {
-				images[node] = append(images[node], specs.RevisionImages(s.Revision(id, service.GetRevision()))...)
+				add(node, s.Revision(id, service.GetRevision()))
 			}
 		}
 	}
-	for node, list := range images {
-		slices.Sort(list)
-		images[node] = slices.Compact(list)
-	}
 	return images
+}
+
+// inOrderOfNeed sorts the revisions of waiting tasks. A service comes after the waiting services on which
+// it depends. Among equals, the service for which more others wait comes first.
+func inOrderOfNeed(s state.Snapshot, keys []revisionKey) []revisionKey {
+	waiting := map[string]bool{}
+	for _, key := range keys {
+		waiting[key.service] = true
+	}
+	before, after := map[string]int{}, map[string]int{} // the numbers of such services, by service id
+	for id := range waiting {
+		for _, p := range specs.Prerequisites(s.Service(id), s.ServiceByName) {
+			if other := p.Service.GetMeta().GetId(); waiting[other] {
+				before[id]++
+				after[other]++
+			}
+		}
+	}
+	slices.SortFunc(keys, func(a, b revisionKey) int {
+		return cmp.Or(before[a.service]-before[b.service], after[b.service]-after[a.service],
+			cmp.Compare(a.service, b.service), cmp.Compare(a.revision, b.revision))
+	})
+	return keys
 }
 
 // nextNodes returns the nodes on which waiting tasks will probably run, by the revision of the tasks.
@@ -96,7 +127,7 @@ func nextNodes(s state.Snapshot, now time.Time) map[revisionKey]map[string]bool 
 			switch waits := slot.Unassigned(t) && specs.AwaitsDependencies(service); {
 			case !waits && key.revision == t.GetRevision() && !drained(home):
 				continue
-			case home != nil && placement.Open(home) && rules.Admits(home): // the scheduler prefers this node
+			case home != nil && placement.Open(home) && rules.Admits(home): // see the scheduler's preferHome
 			case p.Number == 0 || placements == maxPlacements:
 				continue
 			default:

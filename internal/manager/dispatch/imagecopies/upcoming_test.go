@@ -3,6 +3,7 @@ package imagecopies
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -71,5 +72,32 @@ func TestUpcomingImageDoesNotFollowEveryGuess(t *testing.T) {
 	}
 	if asked != maxGuesses {
 		t.Errorf("%d nodes have pulled the image of one task, want %d", asked, maxGuesses)
+	}
+}
+
+func TestUpcomingImagesInOrderOfNeed(t *testing.T) {
+	objects := nodes(1)
+	for name, dependency := range map[string]string{"admin": "migrate", "backend": "migrate", "app": "backend"} {
+		waiting := service(name, name)
+		waiting[0].(*warrenv1.Service).GetSpec().DependsOn = []*warrenv1.Dependency{{Service: dependency}}
+		objects = append(append(objects, waiting...), statetest.Task(name, name, 1, "", statetest.In(warrenv1.TaskState_TASK_STATE_PENDING)))
+	}
+	var got []string
+	for _, image := range new(Forecast).Upcoming(statetest.New(t, objects...).Snapshot(), time.Now())["n1"] {
+		got = append(got, image[strings.LastIndex(image, ":")+1:])
+	}
+	if want := []string{"backend", "admin", "app"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestSecondCopyWaitsForEndOfRollout(t *testing.T) {
+	for is, want := range map[warrenv1.RolloutState]int{warrenv1.RolloutState_ROLLOUT_STATE_RUNNING: 1, warrenv1.RolloutState_ROLLOUT_STATE_COMPLETE: 2} {
+		web := service("web", "old", "new")
+		web[0].(*warrenv1.Service).Rollout = &warrenv1.Rollout{From: 1, To: 2, State: is}
+		s := statetest.New(t, slices.Concat(nodes(5), web)...).Snapshot()
+		if got := Plan(s, OfServices(s)[:1], reports{held: map[string]string{"n1": "new"}}.read()); len(got) != want || got["n1"] == nil {
+			t.Errorf("%v: got %v, want n1 among %d nodes", is, got, want)
+		}
 	}
 }
