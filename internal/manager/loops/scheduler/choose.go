@@ -176,7 +176,7 @@ func (v *view) placeGroup(g *group, some []*node, now time.Time, room func() boo
 		case g.unplaceable() != "" || g.nodesDiffer() || moving == nil && len(g.pending)*len(g.service.perNode) <= len(v.nodes):
 			best, moving = nil, nil
 			home = g.excludeSlot(t.GetSlot())
-			n = find(home).take()
+			n = v.preferHome(g, t.GetSlot(), find(home).take(), now)
 			g.includeSlot(t.GetSlot())
 		default:
 			if best = nil; moving == nil {
@@ -187,7 +187,7 @@ func (v *view) placeGroup(g *group, some []*node, now time.Time, room func() boo
 				moving = v.replacementCandidates(g, nodes, now)
 			}
 			home = g.excludeSlot(t.GetSlot())
-			n = moving.takeReplacement(home)
+			n = v.preferHome(g, t.GetSlot(), moving.takeReplacement(home), now)
 			g.includeSlot(t.GetSlot())
 		}
 		if n == nil {

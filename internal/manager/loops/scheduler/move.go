@@ -17,3 +17,24 @@ func (v *view) targetOfMove(g *group, number uint32, now time.Time) *node {
 	}
 	return nil
 }
+
+// preferHome returns the node for a task of g that replaces the tasks of a slot: either `best`, or the node
+// of the old task. A task with a new image stays on this node, which has the unchanged layers and has
+// pulled the others in advance. It moves only if this spreads the service better, or if the node has more
+// than twice as many other tasks as `best`. The caller must have excluded the slot.
+func (v *view) preferHome(g *group, number uint32, best *node, now time.Time) *node {
+	home := g.service.slots.nodeOf(number)
+	if best == nil || home == nil || !home.open || home.tasks-1 > 2*best.tasks || g.service.perNode[home] > g.service.perNode[best] {
+		return best
+	}
+	for _, p := range g.service.slots.of(number) {
+		if old := g.service.groups[p.task.GetRevision()]; old == nil || old.image == g.image || p.task.GetDisplaced() {
+			return best
+		}
+	}
+	leaves := v.topology(g.service.rules.Spread()).leaves
+	if leaves[home.index] != leaves[best.index] || g.check(home) != fits || g.avoids(home, now) {
+		return best
+	}
+	return home
+}

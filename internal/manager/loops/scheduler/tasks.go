@@ -322,6 +322,7 @@ func (v *view) groupOf(s state.Snapshot, t *warrenv1.Task) *group {
 			features:  specs.Features(revision.GetTask()),
 			mounts:    namedVolumes(revision.GetTask()),
 			template:  revision != nil,
+			image:     revision.GetTask().GetContainer().GetImage(),
 			platforms: revision.GetImagePlatforms(),
 			present:   map[*node]int{},
 			pending:   map[string]*warrenv1.Task{},

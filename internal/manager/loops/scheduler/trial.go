@@ -95,6 +95,7 @@ func (t *Trial) findNode(g *group) (*node, string) {
 func (t *Trial) replacement(g *group, number uint32) (*node, string) {
 	t.reset()
 	n := t.view.allCandidates(g, g.excludeSlot(number), t.now).take()
+	n = t.view.preferHome(g, number, n, t.now)
 	g.includeSlot(number)
 	if n == nil {
 		return nil, reason.Text(t.view.why(g))

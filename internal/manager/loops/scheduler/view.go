@@ -152,6 +152,7 @@ type group struct {
 	features []warrenv1.AgentFeature
 	mounts   []*warrenv1.Mount // the mounts that use named volumes
 	template bool              // the revision exists
+	image    string
 	// platforms are the platforms of the image; nil if they are not known. rules are the service's
 	// rules for this image; nil if they are invalid.
 	platforms []string
