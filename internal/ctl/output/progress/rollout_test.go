@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -52,6 +53,21 @@ func TestRolloutProgressDisplay(t *testing.T) {
 		observed(16*time.Second, "all are good", rolling(5, finished, nil)),
 		{20 * time.Second, "over", nil},
 	})
+}
+
+func TestMonitorTimeCountsWhileRolloutWatches(t *testing.T) {
+	watching := rolling(5, going, nil)
+	watching.Progress.Converged = false
+	starting := proto.CloneOf(watching)
+	starting.Progress.Slots[4].Message = "runs, but does not take connections yet"
+	for monitor, want := range map[time.Duration]Verdict{5 * time.Second: Arrived, 6 * time.Second: Working} {
+		tr := NewTracker(webTo3, Limits{Monitor: monitor}, epoch)
+		tr.Observe(starting, nil, epoch)
+		tr.Observe(watching, nil, epoch.Add(10*time.Second))
+		verdictIs(t, tr, 14*time.Second, Working)
+		tr.Observe(rolling(5, finished, nil), nil, epoch.Add(15*time.Second))
+		verdictIs(t, tr, 15*time.Second, want)
+	}
 }
 
 func TestRollbackProgressDisplay(t *testing.T) {

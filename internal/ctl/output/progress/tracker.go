@@ -86,6 +86,7 @@ type Tracker struct {
 	toMove  int  // number of tasks that are still to be moved
 
 	steady   time.Time // since when the service is in the requested state and no task changes; else zero
+	calm     time.Time // since when the newest task of each slot is unchanged; zero after an interruption
 	slots    []slotState
 	nearest  int // the smallest distance from the requested state so far; -1 before the first
 	order    order
@@ -112,6 +113,7 @@ type slotState struct {
 	task    string
 	state   warrenv1.TaskState
 	attempt uint32
+	message string
 }
 
 // order is the requested state. Progress is measured as the distance from this state, so the
@@ -139,7 +141,7 @@ func (t *Tracker) Observe(m *warrenv1.WatchServiceResponse, culprit *warrenv1.Ge
 		return
 	}
 	first := t.latest == nil
-	p := m.GetProgress()
+	p, before := m.GetProgress(), t.latest.GetProgress()
 	t.latest, t.culprit = m, culprit
 	if first {
 		t.start(m)
@@ -148,12 +150,19 @@ func (t *Tracker) Observe(m *warrenv1.WatchServiceResponse, culprit *warrenv1.Ge
 
 	states := make([]slotState, len(p.GetSlots()))
 	for i, s := range p.GetSlots() {
-		states[i] = slotState{s.GetTaskId(), s.GetState(), s.GetAttempt()}
+		states[i] = slotState{s.GetTaskId(), s.GetState(), s.GetAttempt(), s.GetMessage()}
 	}
+	listed := len(states) >= int(p.GetDesired()) // the list of slots has a limit
+	if t.calm.IsZero() || !listed || !slices.Equal(states, t.slots) || p.GetUpdated() != before.GetUpdated() {
+		t.calm = now
+	}
+	sameTask := func(a, b slotState) bool { return a.task == b.task && a.state == b.state && a.attempt == b.attempt }
 	switch {
 	case !p.GetConverged() || t.target.Removal || t.toMove > 0:
 		t.steady = time.Time{}
-	case t.steady.IsZero() || !slices.Equal(states, t.slots):
+	case t.steady.IsZero() && t.target.Revision != 0:
+		t.steady = t.calm // the new tasks have already run while the rollout watched them
+	case t.steady.IsZero() || !slices.EqualFunc(states, t.slots, sameTask):
 		t.steady = now
 	}
 	if restarted(t.slots, states) {
@@ -222,7 +231,7 @@ func apart(a, b uint32) int { return int(max(a, b) - min(a, b)) }
 func (t *Tracker) Lose(why string) {
 	t.lost = why
 	// Without messages, it is not known whether the tasks still run unchanged.
-	t.steady = time.Time{}
+	t.steady, t.calm = time.Time{}, time.Time{}
 }
 
 // Gone records that the service no longer exists.
