@@ -145,6 +145,9 @@ func (v *survey) startRollout() *warrenv1.Service {
 	if !r.Rollback && !v.unstarted {
 		r.Awaited = progress.Awaited(v.snapshot, v.service)
 	}
+	if !v.policy.StopFirst && v.switchesAtOnce(r) {
+		r.Weight = 100
+	}
 	changed := proto.CloneOf(v.service)
 	changed.Rollout = r
 	keepShares(was, changed)

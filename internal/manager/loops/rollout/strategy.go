@@ -1,8 +1,11 @@
 package rollout
 
 import (
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -91,7 +94,7 @@ func (v *survey) nextCanary() *warrenv1.Service {
 func (v *survey) leaveSideBySide() *warrenv1.Service {
 	r := v.service.GetRollout()
 	// The rollback of a blue-green rollout keeps its weight of 100 until it is complete.
-	weighted := r.GetWeight() > 0 && v.policy.Strategy != warrenv1.RolloutStrategy_ROLLOUT_STRATEGY_BLUE_GREEN
+	weighted := r.GetWeight() > 0 && v.policy.Strategy != warrenv1.RolloutStrategy_ROLLOUT_STRATEGY_BLUE_GREEN && !v.switchesAtOnce(r)
 	if r.GetState() != waiting && !weighted {
 		return nil
 	}
@@ -99,6 +102,31 @@ func (v *survey) leaveSideBySide() *warrenv1.Service {
 		r.Weight = 0 // from now on all tasks receive connections equally
 		v.markAdvanced(r)
 	})
+}
+
+// switchesAtOnce reports whether the new task of a rolling update gets all new connections while it is
+// watched. This is so if the only change is the content of files or configs, and the service has one
+// replica: users who edit such a file expect its effect with the next request.
+func (v *survey) switchesAtOnce(r *warrenv1.Rollout) bool {
+	spec := v.service.GetSpec()
+	rolling := rolloutpolicy.Strategy(spec, false) == warrenv1.RolloutStrategy_ROLLOUT_STRATEGY_ROLLING
+	if !rolling || r.GetRollback() || spec.GetReplicated().GetReplicas() != 1 {
+		return false
+	}
+	id := v.service.GetMeta().GetId()
+	from, to := v.snapshot.Revision(id, r.GetFrom()), v.snapshot.Revision(id, r.GetTo())
+	return from != nil && to != nil && !proto.Equal(from.GetTask(), to.GetTask()) &&
+		proto.Equal(withoutFileVersions(from.GetTask()), withoutFileVersions(to.GetTask()))
+}
+
+func withoutFileVersions(task *warrenv1.TaskSpec) *warrenv1.TaskSpec {
+	task = proto.CloneOf(task)
+	for _, use := range task.GetContainer().GetSecrets() {
+		if use.GetKind() == specs.FilesKind || use.GetKind() == warrenv1.SecretKind_SECRET_KIND_CONFIG {
+			use.Version = 0
+		}
+	}
+	return task
 }
 
 // weightReached reports whether the rollout keeps tasks of both revisions, and the new revision

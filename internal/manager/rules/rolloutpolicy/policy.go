@@ -215,6 +215,8 @@ func Shares(service *warrenv1.Service) []*warrenv1.RevisionShare {
 	r := service.GetRollout()
 	switch {
 	case SideBySide(service):
+	case Replacing(r) && !r.GetRollback() && r.GetWeight() == 100:
+		// A rolling update of files switches at once. The old task is the reserve.
 	case r.GetState() == warrenv1.RolloutState_ROLLOUT_STATE_COMPLETE && r.GetKeepUntil() != nil:
 		// A completed blue-green rollout keeps the old tasks for some time. They receive no
 		// connections.
