@@ -6,6 +6,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/cuemby/warren/internal/times"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -21,8 +22,9 @@ const (
 	// minWatchers is the number of nodes that must confirm that a node is silent. If there was only
 	// one, its own connection could be the problem.
 	minWatchers = 2
-	// answerTimeout is how long the leader waits for the heartbeat of a silent node. The node is
-	// silent for 0.7 s before.
+	// silentTime is how long a node has not answered when a watcher reports it as silent.
+	silentTime = 700 * time.Millisecond
+	// answerTimeout is how long the leader waits for the heartbeat of a silent node.
 	answerTimeout = 500 * time.Millisecond
 	// maxLate is how late the timer for this may fire. If it is later, the leader was paused, and may
 	// not have read the heartbeat.
@@ -208,7 +210,8 @@ func (l *leadership) checkAnswer(node string, asked *session, at time.Time) {
 // status. The caller holds the leadership's lock.
 func (l *leadership) markUnreachable(node string, s *session) {
 	const why = "neither its agent nor its overlay answers"
-	e := nodeUnknown(l.began, why)
+	// The silence can have begun before the election, as when the last leader's machine has failed.
+	e := nodeUnknown(times.Earlier(l.began, time.Now().Add(-silentTime-answerTimeout)), why)
 	e.unreachable = true
 	if s != nil {
 		e.since = s.monitor.lastMessage()

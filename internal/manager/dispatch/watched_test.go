@@ -169,8 +169,8 @@ func TestNodeThatFailsTogetherWithLeader(t *testing.T) {
 		b.watch("n1", "-", "n3")
 		time.Sleep(answerTimeout)
 		r.expectState("n3", unknown, true)
-		if since := r.node("n3").GetStatus().GetSince().AsTime(); !since.Equal(began) {
-			t.Errorf("unknown since %v, want the time when the leadership began, %v", since, began)
+		if since := r.node("n3").GetStatus().GetSince().AsTime(); !since.Equal(began.Add(-silentTime)) {
+			t.Errorf("unknown since %v, want %v before the leadership began at %v", since, silentTime, began)
 		}
 	})
 }

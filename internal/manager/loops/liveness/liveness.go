@@ -58,14 +58,17 @@ const gracePerNode = DefaultNodeGrace / 200
 const (
 	// unreachableGrace is the limit for a node that does not answer the other nodes either.
 	unreachableGrace = time.Second
+	// connectTime is how long the agent of such a node may need to connect to a new leader. The other nodes
+	// have also watched it during the election, so its whole grace period need not start again.
+	connectTime = 500 * time.Millisecond
 	// answeringGrace is the limit for a node that answers the other nodes. Its tasks probably work. If
 	// 20 % of all packets are lost, its agent can need several seconds to connect again.
 	answeringGrace = 15 * time.Second
 )
 
-// New returns the loop of a manager that became the leader at the time `leading`. No node's grace
-// period starts before that time, even if the node was already silent, because this manager could
-// not receive the node's heartbeats before it was the leader.
+// New returns the loop of a manager that became the leader at the time `leading`. Unless a node is
+// unreachable, its grace period starts no earlier, because this manager could not receive the node's
+// heartbeats before it was the leader.
 func New(leading time.Time) runner.Loop {
 	waiting := waitingNodes{}
 	return &runner.Keyed{
@@ -196,6 +199,9 @@ func decide(s state.Snapshot, nodeID string, now, leading time.Time) (*state.Tra
 			return transaction, now.Add(grace)
 		}
 		end := times.Later(since, leading).Add(grace)
+		if n.GetStatus().GetUnreachable() && s.Cluster().GetSpec().GetNodeGrace() == nil {
+			end = times.Later(since.Add(grace), leading.Add(connectTime))
+		}
 		if end.After(now) {
 			if wake := withdrawAll(s, n, transaction, now); transaction.Len() > 0 {
 				return transaction, times.Earlier(wake, end)

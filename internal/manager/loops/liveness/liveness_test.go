@@ -54,7 +54,7 @@ func TestSilentNodeIsDownAfterGracePeriod(t *testing.T) {
 		{"answering node within its grace", []state.Object{statetest.Node("n1", in(unknown, start), answering), running}, DefaultNodeGrace, 0, nil, answeringGrace},
 		{"answering node after its grace", []state.Object{statetest.Node("n1", in(unknown, start), answering), running}, answeringGrace, 0,
 			[]string{"down n1", "lost a"}, 0},
-		{"unreachable node and a new leader", []state.Object{statetest.Node("n1", in(unknown, start), unreachable)}, time.Hour, time.Hour, nil, time.Hour + unreachableGrace},
+		{"unreachable node and a new leader", []state.Object{statetest.Node("n1", in(unknown, start), unreachable)}, time.Hour, time.Hour, nil, time.Hour + connectTime},
 		{"grace of the cluster for an unreachable node", []state.Object{patient, statetest.Node("n1", in(unknown, start), unreachable)}, time.Second, 0, nil, time.Minute},
 		{"disconnected node within its grace", []state.Object{statetest.Node("n1", in(disconnected, start)), running}, time.Second, 0, nil, DefaultRestartGrace},
 		{"disconnected node after its grace", []state.Object{statetest.Node("n1", in(disconnected, start)), running}, DefaultRestartGrace, 0, []string{"down n1", "lost a"}, 0},
