@@ -22,11 +22,16 @@ var (
 )
 
 // Attach connects a task to the overlay network. It returns as soon as the packet rules include the
-// task. A task that was attached before keeps its address. Attach waits for the network to come up,
+// task. A task that was attached before keeps its address. Attach waits for the network and its tunnels,
 // and calls `progress` with a message while it waits. It fails with ErrDown if the network has
 // failed, and with ErrExhausted if no address is left. All errors except ErrExhausted are
 // transient.
 func (v *Overlay) Attach(ctx context.Context, a *warrenv1.Assignment, progress func(string)) (workload.Attachment, error) {
+	up, err := v.waitUp(ctx, progress)
+	if err != nil {
+		return markTransient(workload.Attachment{}, err)
+	}
+	up.device.AwaitSession(ctx, func() { progress("waiting for the tunnels to other nodes") })
 	return markTransient(v.attach(ctx, a, progress, v.links.Attach))
 }
 

@@ -43,11 +43,12 @@ func (w *wanted) applyPeers(p *warrenv1.Peers, older bool) {
 }
 
 // due says which kinds of work Run still has to do.
-type due struct{ config, peers, links, ports bool }
+type due struct{ config, peers, links, ports, handshakes bool }
 
 func (d *due) add(more due) {
 	d.config, d.peers = d.config || more.config, d.peers || more.peers
 	d.links, d.ports = d.links || more.links, d.ports || more.ports
+	d.handshakes = d.handshakes || more.handshakes
 }
 
 // Configure stores this node's configuration of the network. Run applies it later.
@@ -113,6 +114,9 @@ func (v *Overlay) ApplyEndpoints(e *warrenv1.Endpoints) {
 // replace its WireGuard key, because the other nodes would not receive the new key.
 func (v *Overlay) SetConnected(open bool) {
 	if v.connected.Swap(open) != open && open {
+		v.mu.Lock()
+		v.due.handshakes = true
+		v.mu.Unlock()
 		v.waiting.Store(false)
 		v.wakeRun()
 	}

@@ -47,7 +47,17 @@ func (v *Overlay) retryHandshakes(ctx context.Context) {
 	if up == nil {
 		return
 	}
-	if err := up.device.RetryHandshakes(ctx); err != nil && ctx.Err() == nil {
+	v.checkHandshakeError(ctx, up.device.RetryHandshakes(ctx))
+}
+
+// restartHandshakes is called when a manager was reached, so the machine's network may just have returned.
+// Sessions also end between nodes that have no traffic. These are left alone while the watched nodes answer.
+func (v *Overlay) restartHandshakes(ctx context.Context, up *network) {
+	v.checkHandshakeError(ctx, up.device.RestartHandshakes(ctx, len(v.UnansweredNodes()) > 0))
+}
+
+func (v *Overlay) checkHandshakeError(ctx context.Context, err error) {
+	if err != nil && ctx.Err() == nil {
 		v.Logger.Warn("could not retry the handshake with new peers", "error", err)
 		v.mu.Lock()
 		v.due.peers = true // the device's configuration may be wrong

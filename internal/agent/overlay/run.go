@@ -154,6 +154,9 @@ func (v *Overlay) reconcile(ctx context.Context) (err error) {
 	if err := v.reconcileRules(ctx, now.ports); err != nil {
 		return err
 	}
+	if now.handshakes && net != nil && !net.lost() {
+		v.restartHandshakes(ctx, net)
+	}
 	intact := net != nil && !net.lost() && !now.config && !now.links && !v.keyExpired(config)
 	if intact && !now.peers {
 		return nil

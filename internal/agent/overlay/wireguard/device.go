@@ -91,7 +91,10 @@ type Device struct {
 	port       int
 	config     Config                         // configuration of the last Apply
 	endpoints  map[wgtypes.Key]netip.AddrPort // the endpoints in config; nil before the first Apply
-	keyChanged time.Time                      // when the private key was last replaced
+	publicKey  wgtypes.Key                    // of the private key in config
+	keyChanged time.Time                      // when the private key was last set
+	// isolatedUntil is the end of the time in which AwaitSession waits.
+	isolatedUntil time.Time
 	// handshakes contains the new peers whose first handshake may not be complete yet.
 	handshakes map[wgtypes.Key]pendingHandshake
 }
@@ -241,14 +244,19 @@ func (d *Device) apply(ctx context.Context, c Config) error {
 		}
 		todo.port = nil
 	}
-	d.config = want
-	// keyChanged is set only if the device had another key before. The first key of a new device
-	// does not count as a change, because the other nodes may already have this key.
-	if todo.privateKey != nil && have.PrivateKey != (wgtypes.Key{}) {
+	d.config, d.publicKey = want, want.PrivateKey.PublicKey()
+	switch {
+	case todo.privateKey == nil:
+	case have.PrivateKey != (wgtypes.Key{}):
 		d.keyChanged = time.Now()
+	default:
+		// The first peers of a new device may know its key from before a reboot, and would not start a
+		// handshake. But peers that follow soon have probably joined the cluster at the same time.
+		defer func() { d.keyChanged = time.Now() }()
+		d.isolatedUntil = time.Now().Add(firstSessionWait)
 	}
 	if !todo.empty() {
-		if err := d.writeWithHandshakes(ctx, todo); err != nil {
+		if err := d.writeWithHandshakes(ctx, todo, true); err != nil {
 			return err
 		}
 		d.logger.Debug("the WireGuard device is configured", "device", d.name, "peers", len(want.Peers), "changed", len(todo.peers), "key", todo.privateKey != nil)

@@ -27,9 +27,10 @@ import (
 // packets to this node are dropped for 15 s. (In a measurement, one of the two problems happened in
 // 12 of 40 attempts.)
 //
-// A handshake without an answer is retried.
+// A handshake without an answer is retried. The node with the greater key retries more slowly, so that
+// two handshakes that have disturbed each other do not do so again.
 const (
-	// newKeyPeriod is how long a key counts as new after a key change. During this time, other
+	// newKeyPeriod is how long a key counts as new after it was set. During this time, other
 	// nodes may not have received the key yet.
 	newKeyPeriod = 10 * time.Second
 	// How long a node waits in the first attempt: initiatorTimeout if it has started the handshake,
@@ -60,8 +61,8 @@ type pendingHandshake struct {
 }
 
 // writeWithHandshakes writes changes to the device, and starts a handshake with each peer that the
-// changes add. The caller holds d.mu.
-func (d *Device) writeWithHandshakes(ctx context.Context, todo delta) error {
+// changes add. `fresh` is set if these peers are new. The caller holds d.mu.
+func (d *Device) writeWithHandshakes(ctx context.Context, todo delta, fresh bool) error {
 	now := time.Now()
 	first, then := todo, delta{}
 	first.peers = slices.Clone(todo.peers)
@@ -71,7 +72,7 @@ func (d *Device) writeWithHandshakes(ctx context.Context, todo delta) error {
 			continue
 		}
 		g, again := d.handshakes[p.key]
-		waits := !again && d.waitsForPeer(p.key, now)
+		waits := fresh && !again && d.waitsForPeer(p.key, now)
 		switch {
 		case again:
 			g.timeout *= 2
@@ -79,6 +80,9 @@ func (d *Device) writeWithHandshakes(ctx context.Context, todo delta) error {
 			g.timeout = responderTimeout
 		default:
 			g.timeout = initiatorTimeout + time.Duration(len(first.peers))*timeoutPerPeer
+			if d.hasGreaterKey(p.key) {
+				g.timeout += g.timeout / 2
+			}
 		}
 		g.next = now.Add(g.timeout)
 		d.handshakes[p.key] = g
@@ -100,8 +104,11 @@ func (d *Device) writeWithHandshakes(ctx context.Context, todo delta) error {
 // waitsForPeer reports whether this node waits until the peer starts the handshake. If the keys of
 // both nodes may be new, the node with the greater public key waits.
 func (d *Device) waitsForPeer(peer wgtypes.Key, now time.Time) bool {
-	own := d.config.PrivateKey.PublicKey()
-	return now.Sub(d.keyChanged) < newKeyPeriod && bytes.Compare(own[:], peer[:]) > 0
+	return now.Sub(d.keyChanged) < newKeyPeriod && d.hasGreaterKey(peer)
+}
+
+func (d *Device) hasGreaterKey(peer wgtypes.Key) bool {
+	return bytes.Compare(d.publicKey[:], peer[:]) > 0
 }
 
 // NextHandshakeRetry returns the time at which the caller must call RetryHandshakes. It returns
@@ -117,9 +124,7 @@ func (d *Device) NextHandshakeRetry() (at time.Time, some bool) {
 	return at, some
 }
 
-// RetryHandshakes retries the handshakes with new peers that have not answered in time. It removes
-// these peers and adds them again, because there is no other way to make a device start a handshake
-// earlier than WireGuard does by itself.
+// RetryHandshakes retries the handshakes with new peers that have not answered in time.
 func (d *Device) RetryHandshakes(ctx context.Context) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -153,6 +158,12 @@ func (d *Device) retryHandshakes(ctx context.Context) error {
 			again[key] = true
 		}
 	}
+	return d.addAgain(ctx, have, again)
+}
+
+// addAgain removes peers and adds them again, because there is no other way to make a device start a
+// handshake earlier than WireGuard does by itself. `have` is the device's configuration.
+func (d *Device) addAgain(ctx context.Context, have Config, again map[wgtypes.Key]bool) error {
 	if len(again) == 0 {
 		return nil
 	}
@@ -166,5 +177,5 @@ func (d *Device) retryHandshakes(ctx context.Context) error {
 			todo.peers = append(todo.peers, change)
 		}
 	}
-	return d.writeWithHandshakes(ctx, todo)
+	return d.writeWithHandshakes(ctx, todo, false)
 }

@@ -2,6 +2,7 @@ package wireguard
 
 import (
 	"context"
+	"flag"
 	"sync"
 	"testing"
 	"time"
@@ -34,28 +35,78 @@ func TestHandshakeAfterBothKeysChange(t *testing.T) {
 		p := newPair(t, kind)
 		for range 20 {
 			p.a.private, p.b.private = newKey(t), newKey(t)
-			ctx, cancel := context.WithCancel(t.Context())
-			var both sync.WaitGroup
-			for _, side := range []struct {
-				*host
-				device *Device
-				port   int
-				peer   Peer
-			}{{p.a, p.aDevice, p.aPort, p.b.as(p.bPort)}, {p.b, p.bDevice, p.bPort, p.a.as(p.aPort)}} {
-				both.Go(func() {
-					if err := side.device.Apply(t.Context(), Config{PrivateKey: side.private, ListenPort: side.port, Peers: []Peer{side.peer}}); err != nil {
-						t.Error(err)
-					}
-					attend(ctx, t, side.device)
-				})
-			}
-			if took := p.a.reach(p.b); took > soon {
+			if took := p.connectAtOnce(t); took > soon {
 				t.Errorf("got the first answer after %v, want at most %v", took, soon)
 			}
-			cancel()
-			both.Wait()
 		}
 	})
+}
+
+var handshakeRounds = flag.Int("handshakes", 20, "how often two devices add each other at the same moment")
+
+// Nodes that join a cluster together receive each other's keys at the same moment.
+func TestHandshakeAfterBothAddEachOther(t *testing.T) {
+	const soon = 4500 * time.Millisecond
+	forKinds(t, func(t *testing.T, kind Kind) {
+		var slowest time.Duration
+		for range *handshakeRounds {
+			t.Run("join", func(t *testing.T) { slowest = max(slowest, newStrangers(t, kind).connectAtOnce(t)) })
+		}
+		if t.Log("the slowest first answer took", slowest); slowest > soon {
+			t.Errorf("want at most %v", soon)
+		}
+	})
+}
+
+// newStrangers returns two machines whose new devices have no peers yet.
+func newStrangers(t *testing.T, kind Kind) *pair {
+	p := &pair{a: newHost(t, kind, 1), b: newHost(t, kind, 2), aPort: 51820, bPort: 51821}
+	join(t, p.a, p.b)
+	p.aDevice, p.bDevice = p.a.open(), p.b.open()
+	p.a.apply(p.aDevice, p.aPort)
+	p.b.apply(p.bDevice, p.bPort)
+	p.b.echo()
+	return p
+}
+
+func TestRestartHandshakesAfterNetworkReturns(t *testing.T) {
+	forKinds(t, func(t *testing.T, kind Kind) {
+		p := newStrangers(t, kind)
+		p.a.apply(p.aDevice, p.aPort, p.b.as(p.bPort))
+		attend(t.Context(), t, p.aDevice) // b does not know a, and ignores all attempts
+		p.b.apply(p.bDevice, p.bPort, silently(p.a.as(p.aPort)))
+		if err := p.aDevice.RestartHandshakes(t.Context(), false); err != nil {
+			t.Fatal(err)
+		}
+		p.aDevice.AwaitSession(t.Context(), func() {})
+		first := peerOf(t, p.aDevice, p.b).LastHandshake
+		if first.IsZero() {
+			t.Fatal("AwaitSession has returned without a session")
+		}
+		if err := p.aDevice.RestartHandshakes(t.Context(), true); err != nil || !peerOf(t, p.aDevice, p.b).LastHandshake.Equal(first) {
+			t.Errorf("a working session was replaced; error %v", err)
+		}
+	})
+}
+
+// connectAtOnce configures both devices at the same time, and returns the time until the first answer.
+func (p *pair) connectAtOnce(t *testing.T) time.Duration {
+	ctx, cancel := context.WithCancel(t.Context())
+	var both sync.WaitGroup
+	defer both.Wait()
+	defer cancel()
+	for device, config := range map[*Device]Config{
+		p.aDevice: {PrivateKey: p.a.private, ListenPort: p.aPort, Peers: []Peer{p.b.as(p.bPort)}},
+		p.bDevice: {PrivateKey: p.b.private, ListenPort: p.bPort, Peers: []Peer{p.a.as(p.aPort)}},
+	} {
+		both.Go(func() {
+			if err := device.Apply(t.Context(), config); err != nil {
+				t.Error(err)
+			}
+			attend(ctx, t, device)
+		})
+	}
+	return p.a.reach(p.b)
 }
 
 func TestHandshakeRetriedUntilPeerUsesNewKey(t *testing.T) {
