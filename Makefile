@@ -124,10 +124,10 @@ test-kernel-amd64: host-packages bin/gotestsum
 	@bin/gotestsum --format testname --raw-command -- go tool test2json -t -p test/kernel \
 		build/test-kernel -run '$(RUN)' -image "$$(./test/kernel/diskimage.sh --path)"
 
-bench: setup build bin/warren-restic ## Measure the speed (RUN=regexp or RUN=. for all benchmarks, LOAD=60s, SCALE=0.1 for smaller stack backups, SWARM=1 beside Docker Swarm, COMPARE=commit); also writes build/bench.json
+bench: setup build bin/warren-restic ## Measure the speed (RUN=regexp or RUN=. for all benchmarks, ROUNDS=3, LOAD=60s, SCALE=0.1 for smaller stack backups, SWARM=1 beside Docker Swarm, COMPARE=commit); also writes build/bench.json
 	@$(COMPILE) -o build/bench ./test/bench
 	@$(if $(SWARM),$(SUDO) ./test/bench/swarmroot.sh)
-	@$(if $(COMPARE),./test/bench/compare.sh '$(COMPARE)') $(SUDO) ./build/bench -run '$(if $(filter-out file,$(origin RUN)),$(RUN))' $(if $(LOAD),-load $(LOAD)) \
+	@$(if $(COMPARE),./test/bench/compare.sh '$(COMPARE)') $(SUDO) ./build/bench -run '$(if $(filter-out file,$(origin RUN)),$(RUN))' $(if $(LOAD),-load $(LOAD)) $(if $(ROUNDS),-rounds $(ROUNDS)) \
 		$(if $(COMPARE),-compare,$(if $(SCALE),-scale $(SCALE)) -json build/bench.json $(if $(SWARM),-swarm "$$(./test/bench/swarmroot.sh --path)"))
 
 lint: bin/buf bin/golangci-lint $(PAGE)/node_modules ## Check format, style, the API's rules and its compatibility, generated code

@@ -53,7 +53,7 @@ func (b *bench) startCluster(ctx context.Context, nodes int) (*cluster, error) {
 		}
 	}
 	for i := 0; i < nodes && err == nil; i++ {
-		err = b.startAgent(c, c.machines[i], token, i+1)
+		err = b.startAgent(ctx, c, c.machines[i], token, i+1)
 		if err == nil && (i+1 == nodes || (i+1)%agentsAtOnce == 0) {
 			err = untilAtMost(ctx, 2*time.Minute, "the nodes are ready and their overlay up", func() (bool, error) { return c.ready(ctx) })
 		}
@@ -68,7 +68,7 @@ func (b *bench) startCluster(ctx context.Context, nodes int) (*cluster, error) {
 	return c, nil
 }
 
-func (b *bench) startAgent(c *cluster, machine *namespace, token string, number int) (err error) {
+func (b *bench) startAgent(ctx context.Context, c *cluster, machine *namespace, token string, number int) (err error) {
 	a := &agent{name: fmt.Sprintf("node-%d", number), machine: machine, host: b.machine, number: number}
 	c.agents = append(c.agents, a)
 	// Files that need not survive a reboot are in memory, as they are when systemd starts the
@@ -78,6 +78,13 @@ func (b *bench) startAgent(c *cluster, machine *namespace, token string, number 
 	}
 	program, socket := filepath.Join(b.bin, "warren-agent"), filepath.Join(a.runDir, "wg.sock")
 	if a.wireguard, err = machine.start(c.dir, program, "wireguard", "--socket", socket); err != nil {
+		return err
+	}
+	err = until(ctx, "WireGuard listens", func() (bool, error) {
+		_, missing := os.Stat(socket)
+		return missing == nil, nil
+	})
+	if err != nil {
 		return err
 	}
 	dir := filepath.Join(c.dir, a.name)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
+	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
 	"github.com/cuemby/warren/internal/rpc"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 	"github.com/cuemby/warren/proto/warren/v1/warrenv1connect"
@@ -37,15 +38,27 @@ const (
 // shop is the application in deploy.yaml, on three test machines with Warren or with Docker Swarm.
 type shop struct {
 	lab *machine.Lab
+	// imageBytes is the size of each new image.
+	imageBytes int64
 	// deploy deploys the release with this tag, and returns when it is complete.
 	deploy func(ctx context.Context, tag string) error
 	// client returns requests that go from the task of the service proxy to the service web.
 	client func() (*load, error)
 }
 
-// measureDeploy measures `warrenctl stack deploy` of a changed application until the command ends. It also
+func measureDeploy(ctx context.Context, b *bench) error {
+	return b.deployShop(ctx, "deploy", shopImageBytes)
+}
+
+// measureSmallDeploy shows Warren's own delays. With large images, the test machines mostly wait for the
+// processors that they share.
+func measureSmallDeploy(ctx context.Context, b *bench) error {
+	return b.deployShop(ctx, "deploy_small", 1e6)
+}
+
+// deployShop measures `warrenctl stack deploy` of a changed application until the command ends. It also
 // prints the output of the last deploy, with the time of each line.
-func measureDeploy(ctx context.Context, b *bench) (err error) {
+func (b *bench) deployShop(ctx context.Context, name string, imageBytes int64) (err error) {
 	bin, err := filepath.Abs(b.bin)
 	if err != nil {
 		return err
@@ -67,15 +80,47 @@ func measureDeploy(ctx context.Context, b *bench) (err error) {
 	}
 	var timeline string
 	defer func() { fmt.Print(timeline) }()
-	return shop{
-		lab:    lab,
+	s := shop{
+		lab: lab, imageBytes: imageBytes,
 		client: func() (*load, error) { return shopClient(ctx, m) },
 		deploy: func(ctx context.Context, tag string) (err error) {
 			timeline, err = timedOutput(ctx, m, "env", "REGISTRY="+lab.Registry(), "TAG="+tag, "ENDPOINTS=vip",
 				"warrenctl", "stack", "deploy", "-c", "/root/shop.yaml", "-c", "/root/order.yaml", "shop")
 			return err
 		},
-	}.measure(ctx, b, "deploy")
+	}
+	if err := s.measure(ctx, b, name); err != nil {
+		return err
+	}
+	return s.measureFloor(ctx, b, name)
+}
+
+// measureFloor adds up the steps of a deploy that must follow each other. containerd alone pulls the
+// first image and runs the migration. Then the first task of api and both tasks of web are watched.
+func (s shop) measureFloor(ctx context.Context, b *bench, name string) error {
+	const watches = 3 * rolloutpolicy.DefaultMonitor
+	m := s.lab.Machines()[0]
+	var pulls, migrations []time.Duration
+	for round := range b.rounds {
+		tag := fmt.Sprint("floor-", round)
+		api := s.lab.Registry() + "/api:" + tag
+		if err := s.push(ctx, tag, s.imageBytes); err != nil {
+			return err
+		}
+		took, err := alternate(ctx, 1, stopwatch(func() error { return m.Pull(ctx, api) }), stopwatch(func() error {
+			_, err := m.Run(ctx, "ctr", "--namespace", machine.Namespace, "run", "--rm", api, tag, "/hello", "sleep", "1s")
+			return err
+		}))
+		if err != nil {
+			return err
+		}
+		pulls, migrations = append(pulls, took[0][0]), append(migrations, took[1][0])
+	}
+	floor := milliseconds(median(pulls) + median(migrations) + watches)
+	b.row(name+"_floor_ms", floor, "ms", fmt.Sprintf("the first image %v, the migration %v, watches %v",
+		median(pulls).Round(time.Millisecond), median(migrations).Round(time.Millisecond), watches))
+	b.row(name+"_extra_ms", b.figures[name+"_ms"]-floor, "ms", "more than the floor")
+	return nil
 }
 
 func shopClient(ctx context.Context, m *machine.Machine) (*load, error) {
@@ -119,7 +164,7 @@ func measureSwarmDeploy(ctx context.Context, b *bench, s *swarm) error {
 		return err
 	}
 	err := shop{
-		lab: s.lab,
+		lab: s.lab, imageBytes: shopImageBytes,
 		client: func() (*load, error) {
 			proxy, err := s.runs(ctx, "shop_proxy", 1, anyTask)
 			if err != nil {
@@ -179,7 +224,7 @@ func (s shop) measure(ctx context.Context, b *bench, name string) error {
 	var times []time.Duration
 	for round := range b.rounds {
 		tag := strconv.Itoa(round + 1)
-		if err := errors.Join(s.push(ctx, tag, shopImageBytes), awaitIdle(ctx)); err != nil {
+		if err := errors.Join(s.push(ctx, tag, s.imageBytes), awaitIdle(ctx)); err != nil {
 			return err
 		}
 		_, err := requests.during(ctx, time.Second, func(ctx context.Context) error { // once: a deploy takes longer
@@ -191,7 +236,7 @@ func (s shop) measure(ctx context.Context, b *bench, name string) error {
 			return err
 		}
 	}
-	b.times(name, times, "10 services, 3 new images of 100 MB, a migration, health checks")
+	b.times(name, times, fmt.Sprintf("10 services, 3 new images of %d MB, a migration, health checks", s.imageBytes/1e6))
 	b.row(name+"_failed_requests", float64(requests.failed.Load()), "", fmt.Sprintf("of %d", requests.asked.Load()))
 	for _, f := range requests.failures {
 		fmt.Println("    ", f)

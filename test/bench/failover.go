@@ -44,14 +44,14 @@ func measureFailover(ctx context.Context, b *bench) (err error) {
 	}
 	b.row(fmt.Sprintf("creates_per_s_3m_%d", maxCallers), rate, "/s", "service creates, durable on two of three managers, over the leader's unix socket")
 	var took []time.Duration
-	for round := range leaderKills {
+	for round := range max(leaderKills, b.rounds) {
 		d, err := t.killLeader(ctx, fmt.Sprintf("failover-%d", round), syscall.SIGKILL)
 		if err != nil {
 			return fmt.Errorf("measure the failover after kill %d of the leader: %w", round, err)
 		}
 		took = append(took, d)
 	}
-	b.row("leader_failover_ms", milliseconds(median(took)), "ms", fmt.Sprintf("from the leader's kill -9 to the next write, median of %d", leaderKills))
+	b.row("leader_failover_ms", milliseconds(median(took)), "ms", fmt.Sprintf("from the leader's kill -9 to the next write, median of %d", len(took)))
 	b.row("leader_failover_worst_ms", milliseconds(slices.Max(took)), "ms", "the worst of them")
 	took = nil
 	for round := range leaderStops {

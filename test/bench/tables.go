@@ -92,7 +92,7 @@ func (f *fleet) addAgent(ctx context.Context, b *bench) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if err := b.startAgent(f.cluster, machine, token, len(f.machines)); err != nil {
+	if err := b.startAgent(ctx, f.cluster, machine, token, len(f.machines)); err != nil {
 		return "", err
 	}
 	a := f.agents[len(f.agents)-1]
