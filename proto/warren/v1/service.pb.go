@@ -1321,6 +1321,7 @@ type Rollout struct {
 	// The rollout returns to an earlier revision.
 	Rollback bool `protobuf:"varint,9,opt,name=rollback,proto3" json:"rollback,omitempty"`
 	// Canary and blue-green: the percentage of new connections that the new revision receives now.
+	// It is 100 in a rolling update that changes only the files or configs of a single replica.
 	Weight uint32 `protobuf:"varint,10,opt,name=weight,proto3" json:"weight,omitempty"`
 	// Canary: the current step, from 0.
 	Step uint32 `protobuf:"varint,11,opt,name=step,proto3" json:"step,omitempty"`

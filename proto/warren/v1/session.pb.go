@@ -1933,7 +1933,7 @@ type KeepImages struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Images []*KeepImage           `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
 	// The images of tasks that wait, and that will probably run on this node, with the digest if it is
-	// known. The node pulls and unpacks them. It reports no errors: the tasks will do so.
+	// known. The node pulls and unpacks them in this order. It reports no errors: the tasks will do so.
 	Upcoming      []string `protobuf:"bytes,2,rep,name=upcoming,proto3" json:"upcoming,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -575,6 +575,7 @@ export type Rollout = Message<"warren.v1.Rollout"> & {
 
   /**
    * Canary and blue-green: the percentage of new connections that the new revision receives now.
+   * It is 100 in a rolling update that changes only the files or configs of a single replica.
    *
    * @generated from field: uint32 weight = 10;
    */
