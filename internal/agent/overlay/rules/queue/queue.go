@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -140,7 +141,8 @@ func (q *Queue) Run(ctx context.Context, changed <-chan struct{}, newJudge func(
 		case <-changed:
 		case <-q.nextRound(last):
 		case err := <-q.failed:
-			return fmt.Errorf("read the kernel's packet queue: %w", err)
+			// The library ends its read with a timeout when ctx ends.
+			return cmp.Or(ctx.Err(), fmt.Errorf("read the kernel's packet queue: %w", err))
 		case <-ctx.Done():
 			return ctx.Err()
 		}
