@@ -56,6 +56,10 @@ func cutLeader(ctx context.Context, lab *machine.Lab) (elected, served time.Dura
 	for _, m := range lab.Machines() {
 		err = errors.Join(err, m.Pull(ctx, hello))
 	}
+	for _, m := range lab.Machines()[1:] { // a restarted agent chooses any manager, which forwards its session
+		_, errRestart := m.Run(ctx, "systemctl", "restart", "warren-agent")
+		err = errors.Join(err, errRestart)
+	}
 	_, errLoad := victim.Run(ctx, "timeout", "60", "sh", "-ec", loadLeader, "sh", hello, labAddress)
 	client, errClient := netns.GetFromPath(lab.Network())
 	defer client.Close()

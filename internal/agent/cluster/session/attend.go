@@ -378,6 +378,7 @@ func (s *session) checkManager() error {
 	if !s.watches || !slices.ContainsFunc(s.Network.WatchedNodes(), (*warrenv1.WatchedNode).GetSilent) {
 		return nil
 	}
+	s.machineLost.Store(new(time.Now()))
 	s.timeout.Reset(silentTimeout) // each message of the manager sets the usual timeout again
 	return s.sendHeartbeat()
 }

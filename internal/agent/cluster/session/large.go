@@ -63,6 +63,11 @@ func (c *client) connectionTo(manager string) *connection {
 
 func (c *client) sessionConnection(manager string) *connection {
 	conn := newConnection(manager, c.TLS(), c.patience())
+	if lost := c.machineLost.Load(); lost != nil && time.Since(*lost) < dialTimeout {
+		// This manager may have run on the silent machine. The new leader cannot confirm the failure
+		// until the agent has reached another one.
+		conn.dialer.Timeout = silentTimeout
+	}
 	probeMachine(&conn.dialer)
 	c.avoidFloating(&conn.dialer)
 	return conn

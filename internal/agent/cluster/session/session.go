@@ -268,6 +268,8 @@ type client struct {
 
 	lastInterval atomic.Int64          // between heartbeats in the latest session, in nanoseconds
 	spare        atomic.Pointer[spare] // nil if there is none
+	// machineLost is when a watched node was last found silent, or nil.
+	machineLost atomic.Pointer[time.Time]
 	// See keepStandby. Only the goroutine of Run uses these fields.
 	standby     *spare
 	standbyUsed time.Time

@@ -48,3 +48,13 @@ func TestAgentLeavesManagerThatFailsWithWatchedNode(t *testing.T) {
 	a.network.silence("n2")
 	next(t, m.sessions, "another session")
 }
+
+func TestDialIsShortAfterWatchedNodeFallsSilent(t *testing.T) {
+	c := &client{Options: newFakeAgent(t).options()}
+	for ago, want := range map[time.Duration]time.Duration{0: silentTimeout, dialTimeout: dialTimeout} {
+		c.machineLost.Store(new(time.Now().Add(-ago)))
+		if got := c.sessionConnection("192.0.2.1:7420").dialer.Timeout; got != want {
+			t.Errorf("%v after the silence: got the timeout %v, want %v", ago, got, want)
+		}
+	}
+}
