@@ -40,3 +40,11 @@ func TestChangedFileOfOneReplicaSwitchesAtOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestSupersedingRolloutKeepsProvenTask(t *testing.T) {
+	from1 := rollout(func(r *warrenv1.Rollout) { r.From = 1 })
+	runCases(t, []decisionCase{{
+		"second edit during the watch", []state.Object{web(at(3), from1), n1, task("a", 1), task("a2", 1, of2, young)},
+		[]string{"shutdown a2", "create web.1@3"}, rolloutpolicy.DefaultProgressDeadline - 30*time.Second,
+	}})
+}

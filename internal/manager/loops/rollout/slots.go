@@ -35,12 +35,23 @@ func (d *decision) processSlot(p *slotState) {
 	case len(p.updated) > 0:
 		d.processUpdated(p, p.updated[0])
 	case len(p.outdated) > 0:
+		d.provenFirst(p.outdated)
 		d.processOutdated(p, p.outdated[0])
 	default:
 		// The first of the leaving tasks is the best one. The slot does not need the remaining
 		// tasks.
 		d.retireFor(p.leaving[0], p.leaving[1:])
 		d.addCandidate(p, p.leaving[0], p.trigger)
+	}
+}
+
+// provenFirst moves a serving task of the revision from which the rollout has started to the front. If
+// the rollout has superseded another one, the newer task of that one was not good yet.
+func (d *decision) provenFirst(outdated []*warrenv1.Task) {
+	r := d.service.GetRollout()
+	i := slices.IndexFunc(outdated, func(t *warrenv1.Task) bool { return t.GetRevision() == r.GetFrom() && slot.Serving(t) })
+	if i > 0 && underway(d.service) && !r.GetRollback() {
+		outdated[0], outdated[i] = outdated[i], outdated[0]
 	}
 }
 
