@@ -13,7 +13,7 @@ import (
 
 const (
 	// firstSessionWait limits AwaitSession, because all other nodes may be switched off.
-	firstSessionWait = 3 * time.Second
+	firstSessionWait = time.Second
 	// sessionCheck is the time between two checks in AwaitSession. WireGuard does not report handshakes.
 	sessionCheck = 100 * time.Millisecond
 )
