@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/cuemby/warren/test/image"
@@ -44,7 +45,7 @@ func measureFileChange(ctx context.Context, b *bench) error {
 			if err := errors.Join(m.WriteFile(ctx, "/root/nginx.conf", fmt.Appendf(nil, siteConfig, version), 0o644), awaitIdle(ctx)); err != nil {
 				return err
 			}
-			took, err := staleTime(ctx, lab.Machine("m3"), fmt.Sprint(version), func() error {
+			took, err := staleTime(ctx, lab.Machine("m3"), strconv.Itoa(version), func() error {
 				_, err := m.Run(ctx, "warrenctl", "stack", "deploy", "-c", "/root/compose.yaml", "site", "--folder", "send")
 				return err
 			})

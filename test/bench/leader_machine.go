@@ -61,11 +61,14 @@ func cutLeader(ctx context.Context, lab *machine.Lab) (elected, served time.Dura
 		err = errors.Join(err, errRestart)
 	}
 	_, errLoad := victim.Run(ctx, "timeout", "60", "sh", "-ec", loadLeader, "sh", hello, labAddress)
-	client, errClient := netns.GetFromPath(lab.Network())
-	defer client.Close()
-	if err := errors.Join(err, errLoad, errClient); err != nil {
+	if err := errors.Join(err, errLoad); err != nil {
 		return 0, 0, err
 	}
+	client, err := netns.GetFromPath(lab.Network())
+	if err != nil {
+		return 0, 0, err
+	}
+	defer client.Close()
 	leads := func(m *machine.Machine) bool {
 		now, _ := localManager(m).GetManager(ctx, &warrenv1.GetManagerRequest{}) // a manager that fails does not lead
 		return now.GetState() == warrenv1.ManagerState_MANAGER_STATE_LEADING
