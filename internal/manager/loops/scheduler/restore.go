@@ -12,6 +12,13 @@ var waitsForRestore = &warrenv1.Reason{
 
 // awaitingRestore returns the ids of the services whose tasks wait for the restore of their stack.
 func awaitingRestore(s state.Snapshot) set[string] {
+	restoring := false
+	for stack := range s.Stacks() {
+		restoring = restoring || stack.GetRestore().GetWholeStack()
+	}
+	if !restoring {
+		return nil // each change of a service leads here, so it must not cost a look at all services
+	}
 	var ids set[string]
 	for service := range s.Services() {
 		if slot.AwaitsRestore(s, service) {

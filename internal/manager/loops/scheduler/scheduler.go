@@ -69,9 +69,7 @@ func (s *Scheduler) Observe(at state.Snapshot, changes []state.Change) {
 		s.view.regroup(at)
 		s.view.mirrors.stale = true
 	}
-	if slices.ContainsFunc(changes, changesOrders) {
-		s.view.setOrders(at)
-	}
+	s.view.updateOrders(at, changes)
 }
 
 // Refused implements runner.Loop. The next decision reads the proposal's tasks again.

@@ -232,25 +232,53 @@ func (v *view) setService(o *warrenv1.Service) {
 	}
 }
 
-// setOrders updates the update order of all services. A change of one service can change that of others.
-func (v *view) setOrders(at state.Snapshot) {
-	for o := range at.Services() {
-		s := v.services[o.GetMeta().GetId()]
-		if s == nil || s.stopFirst == stopping.ModeOf(at, o).StopFirst {
-			continue
-		}
-		s.stopFirst = !s.stopFirst
-		for _, g := range s.inOrder() {
-			v.retry(g)
+// updateOrders updates the update orders that the changes can alter. The order of a service depends on other
+// services only through depends_on and shared namespaces.
+func (v *view) updateOrders(at state.Snapshot, changes []state.Change) {
+	sharing := false
+	for range at.ServicesSharing() {
+		sharing = true
+		break
+	}
+	linked := func(o state.Object) bool {
+		s, _ := o.(*warrenv1.Service)
+		return sharing || len(s.GetSpec().GetDependsOn()) > 0 || s.GetSpec().GetTask().GetSharing() != nil
+	}
+	for _, c := range changes {
+		switch specChanged := changesGroups(c); {
+		case specChanged && (linked(c.Before) || linked(c.After)):
+			v.setOrders(at)
+			return
+		case specChanged && c.After != nil, changesOrder(c):
+			v.setOrder(at, at.Service(c.After.GetMeta().GetId()))
 		}
 	}
 }
 
-// changesOrders reports whether a change can alter the result of setOrders. A rollback has its own order.
-func changesOrders(c state.Change) bool {
+// setOrders updates the update order of all services.
+func (v *view) setOrders(at state.Snapshot) {
+	for o := range at.Services() {
+		v.setOrder(at, o)
+	}
+}
+
+// setOrder updates the update order of one service, which may be nil.
+func (v *view) setOrder(at state.Snapshot, o *warrenv1.Service) {
+	s := v.services[o.GetMeta().GetId()]
+	if s == nil || s.stopFirst == stopping.ModeOf(at, o).StopFirst {
+		return
+	}
+	s.stopFirst = !s.stopFirst
+	for _, g := range s.inOrder() {
+		v.retry(g)
+	}
+}
+
+// changesOrder reports whether a change alters the service's own order. A rollback has its own order.
+func changesOrder(c state.Change) bool {
 	before, _ := c.Before.(*warrenv1.Service)
 	after, _ := c.After.(*warrenv1.Service)
-	return changesGroups(c) || after != nil && (rolloutpolicy.Of(before).Order != rolloutpolicy.Of(after).Order ||
+	return after != nil && (rolloutpolicy.Of(before).Order != rolloutpolicy.Of(after).Order ||
 		rolloutpolicy.SideBySide(before) != rolloutpolicy.SideBySide(after))
 }
 
