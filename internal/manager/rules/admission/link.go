@@ -2,6 +2,7 @@ package admission
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -30,13 +31,7 @@ func Link(s state.Snapshot, t *state.Transaction) (restarted []*warrenv1.Service
 	if len(revised) == 0 {
 		return nil
 	}
-	var dependents []*warrenv1.Service
-	for before := range s.Services() {
-		now := cmp.Or(written[before.GetSpec().GetName()], before)
-		if slices.ContainsFunc(now.GetSpec().GetDependsOn(), (*warrenv1.Dependency).GetRestart) {
-			dependents = append(dependents, before)
-		}
-	}
+	dependents := restartingServices(s, written)
 	for i := 0; i < len(revised); i++ { // a restart can cause further ones
 		changed := revised[i]
 		if s.Service(changed.GetMeta().GetId()) == nil {
@@ -56,6 +51,21 @@ func Link(s state.Snapshot, t *state.Transaction) (restarted []*warrenv1.Service
 		changes.Await(service, awaited(s, written, service))
 	}
 	return restarted
+}
+
+// restartingServices returns the stored services that have `restart: true` in depends_on after a
+// transaction. `written` contains the services of the transaction.
+func restartingServices(s state.Snapshot, written map[string]*warrenv1.Service) []*warrenv1.Service {
+	services := slices.Collect(s.ServicesDepending())
+	for _, name := range slices.Sorted(maps.Keys(written)) {
+		if stored := s.ServiceByName(name); stored != nil && len(stored.GetSpec().GetDependsOn()) == 0 {
+			services = append(services, stored)
+		}
+	}
+	return slices.DeleteFunc(services, func(stored *warrenv1.Service) bool {
+		now := cmp.Or(written[stored.GetSpec().GetName()], stored)
+		return !slices.ContainsFunc(now.GetSpec().GetDependsOn(), (*warrenv1.Dependency).GetRestart)
+	})
 }
 
 // restartsAfter reports whether a service gets new tasks when the service `other` has changed. Services of
