@@ -19,8 +19,8 @@ const (
 	tunnelNodes = 7
 	// returning is how many of these nodes fail and return in each round.
 	returning = 4
-	// handshakesAfter is the silence after which WireGuard starts a handshake. It then repeats it every
-	// handshakePause.
+	// handshakesAfter is how long a peer must be silent before WireGuard starts a new handshake.
+	// handshakePause is the time between two attempts.
 	handshakesAfter = 15 * time.Second
 	handshakePause  = 5 * time.Second
 )
@@ -77,7 +77,7 @@ func measureReturnedTunnels(ctx context.Context, b *bench) (err error) {
 }
 
 // reboot cuts a node's power until the other nodes try handshakes with it. It returns when the node is
-// shown as ready again. The machine's uplink works only `late` after the start of the agent.
+// shown as ready again. `late` is the delay between the agent's start and the uplink coming up.
 func (c *cluster) reboot(ctx context.Context, a *agent, late time.Duration) (err error) {
 	if err := errors.Join(cutPower(ctx, c, a), a.process.stop(), a.wireguard.stop()); err != nil {
 		return err
@@ -98,7 +98,7 @@ func (c *cluster) reboot(ctx context.Context, a *agent, late time.Duration) (err
 	})
 }
 
-// awaitTunnels returns how long it takes until each of the nodes gets an answer from all others over the overlay.
+// awaitTunnels returns the time until all these nodes reach each other over the overlay.
 func (c *cluster) awaitTunnels(ctx context.Context, agents ...*agent) (time.Duration, error) {
 	began := time.Now()
 	var group errgroup.Group

@@ -93,7 +93,7 @@ type Device struct {
 	endpoints  map[wgtypes.Key]netip.AddrPort // the endpoints in config; nil before the first Apply
 	publicKey  wgtypes.Key                    // of the private key in config
 	keyChanged time.Time                      // when the private key was last set
-	// isolatedUntil is the end of the time in which AwaitSession waits.
+	// isolatedUntil is the deadline of AwaitSession. It is zero once a peer has a session.
 	isolatedUntil time.Time
 	// handshakes contains the new peers whose first handshake may not be complete yet.
 	handshakes map[wgtypes.Key]pendingHandshake

@@ -4,8 +4,8 @@
 //
 // Start reading at Open and Device. config.go defines the configuration. changes.go computes the
 // smallest change of the device that results in this configuration, so that unchanged peers keep
-// their sessions. handshake.go starts a session with each new peer before there is traffic, and
-// sessions.go does the same after an outage of the network.
+// their sessions. handshake.go starts a session with each new peer before there is traffic.
+// sessions.go restarts handshakes after a network outage, and waits for the first session.
 // kernel.go and userspace.go are the two implementations. userspace.go connects to the process of
 // wireguard-go; serve.go is the code of this process, which "warren-agent wireguard" runs.
 //

@@ -50,7 +50,7 @@ func TestHandshakeAfterBothAddEachOther(t *testing.T) {
 	forKinds(t, func(t *testing.T, kind Kind) {
 		var slowest time.Duration
 		for range *handshakeRounds {
-			t.Run("join", func(t *testing.T) { slowest = max(slowest, newStrangers(t, kind).connectAtOnce(t)) })
+			t.Run("join", func(t *testing.T) { slowest = max(slowest, newPairWithoutPeers(t, kind).connectAtOnce(t)) })
 		}
 		if t.Log("the slowest first answer took", slowest); slowest > soon {
 			t.Errorf("want at most %v", soon)
@@ -58,8 +58,8 @@ func TestHandshakeAfterBothAddEachOther(t *testing.T) {
 	})
 }
 
-// newStrangers returns two machines whose new devices have no peers yet.
-func newStrangers(t *testing.T, kind Kind) *pair {
+// newPairWithoutPeers returns two machines whose new devices have no peers yet.
+func newPairWithoutPeers(t *testing.T, kind Kind) *pair {
 	p := &pair{a: newHost(t, kind, 1), b: newHost(t, kind, 2), aPort: 51820, bPort: 51821}
 	join(t, p.a, p.b)
 	p.aDevice, p.bDevice = p.a.open(), p.b.open()
@@ -71,7 +71,7 @@ func newStrangers(t *testing.T, kind Kind) *pair {
 
 func TestRestartHandshakesAfterNetworkReturns(t *testing.T) {
 	forKinds(t, func(t *testing.T, kind Kind) {
-		p := newStrangers(t, kind)
+		p := newPairWithoutPeers(t, kind)
 		p.a.apply(p.aDevice, p.aPort, p.b.as(p.bPort))
 		attend(t.Context(), t, p.aDevice) // b does not know a, and ignores all attempts
 		p.b.apply(p.bDevice, p.bPort, silently(p.a.as(p.aPort)))

@@ -21,9 +21,9 @@ type Image struct {
 	// Pushed is set if the nodes may have the only copies of the image: it is a pushed image, or it may have
 	// been one until a user pushed another image under its name.
 	Pushed bool
-	// Arriving is set while a deploy brings the image to the nodes that will run it. Further copies would
+	// Deploying is set while a deploy brings the image to the nodes that will run it. Further copies would
 	// delay these transfers, and are often unnecessary afterwards.
-	Arriving bool
+	Deploying bool
 	// Admits reports whether a node may have a copy.
 	Admits func(*warrenv1.Node) bool
 	// Runs reports whether a task that runs on a node, or will run there, uses the image. It may be nil.
@@ -105,8 +105,8 @@ func ofService(s state.Snapshot, service *warrenv1.Service) (images []Image) {
 		revision := s.Revision(id, number)
 		rules := allowed.ForImage(revision.GetImagePlatforms())
 		image := Image{
-			Arriving: number == service.GetRevision() && (rolloutpolicy.Changing(service) || specs.AwaitsDependencies(service)),
-			Admits:   func(n *warrenv1.Node) bool { return rules.Admits(n) && rules.OnPlatform(n) },
+			Deploying: number == service.GetRevision() && (rolloutpolicy.Changing(service) || specs.AwaitsDependencies(service)),
+			Admits:    func(n *warrenv1.Node) bool { return rules.Admits(n) && rules.OnPlatform(n) },
 			Runs: func(node string) bool {
 				for t := range s.TasksByNode(node) {
 					if t.GetServiceId() == id && t.GetRevision() == number && t.GetStatus().GetState() < warrenv1.TaskState_TASK_STATE_STOPPING {

@@ -58,8 +58,8 @@ const gracePerNode = DefaultNodeGrace / 200
 const (
 	// unreachableGrace is the limit for a node that does not answer the other nodes either.
 	unreachableGrace = time.Second
-	// connectTime is how long the agent of such a node may need to connect to a new leader. The other nodes
-	// have also watched it during the election, so its whole grace period need not start again.
+	// connectTime is how long a new leader waits for the agent of an unreachable node. It is shorter
+	// than the grace period, because the other nodes kept watching the node during the election.
 	connectTime = 500 * time.Millisecond
 	// answeringGrace is the limit for a node that answers the other nodes. Its tasks probably work. If
 	// 20 % of all packets are lost, its agent can need several seconds to connect again.

@@ -41,7 +41,7 @@ func TestChangedFileOfOneReplicaSwitchesAtOnce(t *testing.T) {
 	}
 }
 
-func TestSupersedingRolloutKeepsProvenTask(t *testing.T) {
+func TestSecondUpdateKeepsTaskOfOriginalRevision(t *testing.T) {
 	from1 := rollout(func(r *warrenv1.Rollout) { r.From = 1 })
 	runCases(t, []decisionCase{{
 		"second edit during the watch", []state.Object{web(at(3), from1), n1, task("a", 1), task("a2", 1, of2, young)},

@@ -232,8 +232,8 @@ func (v *view) setService(o *warrenv1.Service) {
 	}
 }
 
-// updateOrders updates the update orders that the changes can alter. The order of a service depends on other
-// services only through depends_on and shared namespaces.
+// updateOrders recomputes whether services are stop-first, for the services that the changes can
+// affect. One service affects another only through depends_on and shared namespaces.
 func (v *view) updateOrders(at state.Snapshot, changes []state.Change) {
 	sharing := false
 	for range at.ServicesSharing() {
