@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// compareTurns is how often each commit is measured. If nothing has changed, the chance that all
-	// turns of one commit are slower than all turns of the other one is 1 in 252.
+	// compareTurns is how often each commit is measured at most. If nothing has changed, the chance that
+	// all turns of one commit are slower than all turns of the other one is 1 in 252.
 	compareTurns = 5
-	// compareRounds is the number of rounds in a turn. Few rounds let the commits alternate often.
-	compareRounds = 3
+	// leastTurns is how often each commit is measured even if no figure can be slower any more.
+	leastTurns = 2
 	// leastDifference is the smallest difference that counts. Smaller ones can have causes such as the
 	// placement of the code in memory.
 	leastDifference = 0.03
@@ -36,9 +36,10 @@ var errSlower = errors.New("slower")
 type comparison struct {
 	// other is a folder with the other commit, in which build/bench and the programs in bin exist. The
 	// last part of its path is the commit's name.
-	other string
-	bin   string
-	load  time.Duration
+	other  string
+	bin    string
+	rounds int // in each turn
+	load   time.Duration
 }
 
 // measured contains the figures of one commit: one value for each turn in which the figure exists.
@@ -53,7 +54,7 @@ func (c comparison) run(ctx context.Context, chosen *regexp.Regexp) error {
 		return err
 	}
 	name := filepath.Base(c.other)
-	fmt.Printf("%-32s %12s %12s %7s\n", "median of "+strconv.Itoa(compareTurns)+" turns", name, "now", "ratio")
+	fmt.Printf("%-32s %12s %12s %7s\n", "median of the turns", name, "now", "ratio")
 	var slower []string
 	var failures []error
 	for _, m := range benchmarks {
@@ -63,7 +64,8 @@ func (c comparison) run(ctx context.Context, chosen *regexp.Regexp) error {
 		fmt.Printf("\n%s\n", m.name)
 		before, now := measured{}, measured{}
 		var missing, failed error
-		for turn := range compareTurns {
+		began, turn := time.Now(), 0
+		for ; turn < leastTurns || turn < compareTurns && mayBeWorse(before, now); turn++ {
 			both := []func(){
 				func() {
 					if missing == nil {
@@ -94,6 +96,7 @@ func (c comparison) run(ctx context.Context, chosen *regexp.Regexp) error {
 			continue
 		}
 		slower = append(slower, compareFigures(name, before, now)...)
+		fmt.Printf("  (%d turns, %v)\n", turn, time.Since(began).Round(time.Second))
 	}
 	if len(slower) > 0 {
 		failures = append(failures, fmt.Errorf("%w than %s: %s", errSlower, name, strings.Join(slower, ", ")))
@@ -113,7 +116,7 @@ func (c comparison) turn(ctx context.Context, program, bin, benchmark string, to
 	defer os.RemoveAll(dir)
 	file := filepath.Join(dir, "figures.json")
 	command := exec.CommandContext(ctx, program, "-run", "^"+benchmark+"$", "-json", file, "-bin", bin,
-		"-rounds", strconv.Itoa(compareRounds), "-load", c.load.String())
+		"-rounds", strconv.Itoa(c.rounds), "-load", c.load.String())
 	command.Cancel = func() error { return command.Process.Signal(syscall.SIGTERM) } // it removes its containers
 	var messages bytes.Buffer
 	command.Stderr = &messages
@@ -152,6 +155,9 @@ func compareFigures(other string, before, now measured) (worse []string) {
 		}
 		a, b := median(before[name]), median(now[name])
 		ratio, verdict := "", verdictOn(name, before[name], now[name])
+		if verdict == changeBetter && len(now[name]) < compareTurns { // too few values to exclude chance
+			verdict = changeNone
+		}
 		if a != 0 {
 			ratio = fmt.Sprintf("%.2f", b/a)
 		}
@@ -184,6 +190,21 @@ func verdictOn(name string, before, now []float64) string {
 		return higher
 	}
 	return changeNone
+}
+
+// mayBeWorse reports whether more turns could show that a figure has become worse. This is impossible
+// as soon as one of its values is as good as one value of the other commit.
+func mayBeWorse(before, now measured) bool {
+	for name, values := range now {
+		switch {
+		case len(before[name]) == 0:
+		case moreIsBetter(name) && slices.Max(values) < slices.Min(before[name]):
+			return true
+		case !moreIsBetter(name) && slices.Min(values) > slices.Max(before[name]):
+			return true
+		}
+	}
+	return false
 }
 
 // rates matches the names of the figures that are better if they are higher: rates, and ratios of

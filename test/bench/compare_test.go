@@ -33,3 +33,21 @@ func TestCompareFigures(t *testing.T) {
 		}
 	}
 }
+
+func TestComparisonEndsWhenNoFigureCanBeWorse(t *testing.T) {
+	before := measured{"crash_ms": {70, 75}, "creates_per_s": {1000, 1100}}
+	for _, test := range []struct {
+		now  measured
+		want bool
+	}{
+		{measured{"crash_ms": {74, 90}, "creates_per_s": {900, 1000}}, false},
+		{measured{"crash_ms": {50, 51}, "creates_per_s": {2000, 2100}}, false},
+		{measured{"crash_ms": {76, 77}, "creates_per_s": {2000, 2100}}, true},
+		{measured{"crash_ms": {50, 51}, "creates_per_s": {900, 999}}, true},
+		{measured{"new_ms": {1, 2}}, false},
+	} {
+		if got := mayBeWorse(before, test.now); got != test.want {
+			t.Errorf("%v: got %v, want %v", test.now, got, test.want)
+		}
+	}
+}

@@ -170,7 +170,7 @@ func run() (err error) {
 		return errors.New("the benchmarks start containers, which needs root: run this program as root")
 	}
 	if *other != "" {
-		return comparison{other: *other, bin: *bin, load: *load}.run(ctx, chosen)
+		return comparison{other: *other, bin: *bin, rounds: max(1, *rounds), load: *load}.run(ctx, chosen)
 	}
 	b := &bench{
 		bin: *bin, rounds: max(1, *rounds), load: *load, busy: *busy, takeovers: *takeovers, swarmRoot: *swarmRoot,
