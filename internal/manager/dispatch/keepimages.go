@@ -152,6 +152,9 @@ func (d *Dispatcher) ImageCauses(s state.Snapshot, service *warrenv1.Service, no
 		Message: fmt.Sprintf("only node %s has the image %s: if this node and the registry are lost, no other node can run the service", s.Hostname(single.Node), texts.ShortDigests(single.Image)),
 		Remedy:  "run `warrenctl network check`: another node should get a copy within minutes",
 	}
+	if single.Postponed {
+		cause.Remedy = "wait for the end of the service's rollout: another node then gets a copy"
+	}
 	if single.Reason != nil {
 		other := s.Hostname(single.Other)
 		cause.Message += fmt.Sprintf("; node %s cannot keep a copy: %s", other, reason.Text(single.Reason))

@@ -32,6 +32,10 @@ type Image struct {
 	Standby []string
 }
 
+// postponed reports whether further copies wait for the end of a deploy. Those of a pushed image never
+// wait, because no registry has it.
+func (i Image) postponed() bool { return i.Deploying && !i.Pushed }
+
 // OfServices returns the images of the current and of the previous revision of each service. A
 // rollback needs the previous one. Images without a known digest are missing.
 func OfServices(s state.Snapshot) (images []Image) {

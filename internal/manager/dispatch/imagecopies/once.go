@@ -13,6 +13,8 @@ type Single struct {
 	// unset if the reason is not known.
 	Other  string
 	Reason *warrenv1.Reason
+	// Postponed is set if the second copy waits for the end of a deploy.
+	Postponed bool
 }
 
 // ExistsOnce returns the current image of a service if only one node has it, although other nodes may
@@ -24,7 +26,7 @@ func ExistsOnce(s state.Snapshot, service *warrenv1.Service, r *Reports) (Single
 		return Single{}, false
 	}
 	image := images[0]
-	found, others := Single{Image: image.Name}, 0
+	found, others := Single{Image: image.Name, Postponed: image.postponed()}, 0
 	for n := range s.Nodes() {
 		id := n.GetMeta().GetId()
 		switch {

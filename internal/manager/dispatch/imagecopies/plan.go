@@ -150,7 +150,7 @@ func choose(s state.Snapshot, image Image, r *Reports, before map[string]*warren
 			exist++
 		}
 	}
-	if available && (image.Pushed || !image.Deploying) && (platforms > 1 || exist < copies) {
+	if available && !image.postponed() && (platforms > 1 || exist < copies) {
 		all = nil
 		for n := range s.Nodes() {
 			consider(n)

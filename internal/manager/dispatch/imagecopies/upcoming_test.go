@@ -99,5 +99,9 @@ func TestSecondCopyWaitsForEndOfRollout(t *testing.T) {
 		if got := Plan(s, OfServices(s)[:1], reports{held: map[string]string{"n1": "new"}}.read()); len(got) != want || got["n1"] == nil {
 			t.Errorf("%v: got %v, want n1 among %d nodes", is, got, want)
 		}
+		single, _ := ExistsOnce(s, s.ServiceByName("web"), reports{held: map[string]string{"n1": "new"}}.read())
+		if single.Postponed != (want == 1) {
+			t.Errorf("%v: users are told that the copy is postponed: %t", is, single.Postponed)
+		}
 	}
 }
