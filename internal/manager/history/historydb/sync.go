@@ -15,8 +15,13 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// maxPartBytes is the size from which a period is sent in several messages.
-const maxPartBytes = 1 << 20
+const (
+	// maxPartBytes is the size from which a period is sent in several messages. Connect reuses its
+	// buffers, and each idle session of an agent holds one. So the buffers of large messages would stay.
+	maxPartBytes = 16 << 10
+	// maxWaitingBytes is how much a Receiver collects for one transaction.
+	maxWaitingBytes = 1 << 20
+)
 
 // peersBucket contains the version up to which the file of each other manager has been read, by its id.
 var peersBucket = []byte("peers")
@@ -134,8 +139,8 @@ func (d *DB) NewReceiver() (*Receiver, error) {
 
 // Receive stores a message, possibly together with the next ones. After an error, begin a new call.
 func (r *Receiver) Receive(m *warrenv1.StreamHistoryResponse) error {
-	r.waiting, r.size = append(r.waiting, m), r.size+proto.Size(m)
-	if m.GetVersion() == 0 && r.size < maxPartBytes {
+	r.collect(m)
+	if m.GetVersion() == 0 && r.size < maxWaitingBytes {
 		return nil
 	}
 	parts := r.waiting
@@ -150,6 +155,18 @@ func (r *Receiver) Receive(m *warrenv1.StreamHistoryResponse) error {
 		}
 		return w.Bucket(peersBucket).Put([]byte(m.GetFile()), number(m.GetVersion()))
 	})
+}
+
+// collect joins the parts of a period, because each write of figures writes their whole period again.
+func (r *Receiver) collect(m *warrenv1.StreamHistoryResponse) {
+	r.size += proto.Size(m)
+	if n := len(r.waiting); n > 0 {
+		if last := r.waiting[n-1]; last.GetTable() == m.GetTable() && last.GetPeriod() == m.GetPeriod() {
+			last.Records = append(last.Records, m.GetRecords()...)
+			return
+		}
+	}
+	r.waiting = append(r.waiting, m)
 }
 
 func (w *writer) merge(part *warrenv1.StreamHistoryResponse) error {
