@@ -58,11 +58,13 @@ func (h *History) RecordConditions(ctx context.Context) error {
 // recordedProblems returns the services that failed at the end of the last leadership, by their names.
 func (h *History) recordedProblems() map[string]problem {
 	problems, now := map[string]problem{}, time.Now()
+	conditions := historydb.Range{
+		After: historydb.Key(now.Add(-defaultPeriod)), Before: historydb.Key(now),
+		Kind: warrenv1.HistoryKind_HISTORY_KIND_CONDITION,
+	}
 	// After an error, the present problems are recorded once more.
-	_ = h.DB.Entries(historydb.Range{After: historydb.Key(now.Add(-defaultPeriod)), Before: historydb.Key(now)}, func(_ []byte, e *warrenv1.HistoryEntry) bool {
-		if e.GetKind() == warrenv1.HistoryKind_HISTORY_KIND_CONDITION {
-			problems[e.GetService()] = problem{state: e.GetState()}
-		}
+	_ = h.DB.Entries(conditions, func(_ []byte, e *warrenv1.HistoryEntry) bool {
+		problems[e.GetService()] = problem{state: e.GetState()}
 		return true
 	})
 	return problems

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"go.etcd.io/bbolt"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/cuemby/warren/internal/model/figures"
@@ -90,7 +91,7 @@ func TestManagersFillEachOthersGaps(t *testing.T) {
 	a, b := openIn(t, t.TempDir()), openIn(t, t.TempDir())
 	must(t, a.AddReports([]Report{reportOf("n1", noon, 1), reportOf("n1", noon.Add(2*time.Minute), 5)}))
 	must(t, b.AddReports([]Report{reportOf("n1", noon, 1), reportOf("n2", noon, 2), reportOf("n2", noon, 2)}))
-	large := strings.Repeat("x", 2*maxPartBytes)
+	large := strings.Repeat("x", 2*maxWaitingBytes)
 	must(t, a.AddEntries([]Entry{entryAt(Events, noon, large), entryAt(Events, noon.Add(1), "both"), entryAt(Events, noon.Add(2), "a")}))
 	must(t, b.AddEntries([]Entry{entryAt(Repeats, noon.Add(1), "both"), entryAt(Changes, noon.Add(day), "b")}))
 	pull(t, a, b)
@@ -163,4 +164,36 @@ func TestDamagedFileIsReplacedAndFilled(t *testing.T) {
 func TestDocumentationFigures(t *testing.T) {
 	manual.Says(t, "what-happened", "figures of each minute | {}", minutes.keep)
 	manual.Says(t, "what-happened", "events, conditions and alerts | {}", Events.keep)
+}
+
+func TestEntriesOfOneKind(t *testing.T) {
+	const kind = warrenv1.HistoryKind_HISTORY_KIND_CONDITION
+	d, wanted, other := openIn(t, t.TempDir()), entryAt(Events, noon, "wanted"), entryAt(Events, noon, "other")
+	wanted.Kind, other.Kind = kind, warrenv1.HistoryKind_HISTORY_KIND_EVENT
+	must(t, d.AddEntries([]Entry{wanted, other, entryAt(Repeats, noon, "without a kind")}))
+	var got []string
+	must(t, d.Entries(Range{Before: []byte{0xff}, Kind: kind}, func(_ []byte, e *warrenv1.HistoryEntry) bool {
+		got = append(got, e.GetText())
+		return true
+	}))
+	if !slices.Equal(got, []string{"wanted"}) {
+		t.Errorf("got %q", got)
+	}
+}
+
+func FuzzKindOfEntry(f *testing.F) {
+	f.Add([]byte("\x0a\x02\x08\x01\x10\x03\x1a\x01x"))
+	f.Add([]byte("\x0a\x7f"))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		kindOf(data) // damaged entries must not cause a panic
+		e := &warrenv1.HistoryEntry{}
+		if (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(data, e) != nil {
+			return
+		}
+		stored, err := proto.Marshal(e)
+		must(t, err)
+		if got := kindOf(stored); got != e.GetKind() {
+			t.Errorf("got %v, want %v", got, e.GetKind())
+		}
+	})
 }

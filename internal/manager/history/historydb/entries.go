@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"go.etcd.io/bbolt"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -71,6 +72,8 @@ func (w *writer) putEntries(t *Table, at time.Time, values map[string][]byte) er
 type Range struct {
 	After, Before []byte
 	NewestFirst   bool
+	// Kind, if set, selects only the entries of this kind. The others are not decoded.
+	Kind warrenv1.HistoryKind
 }
 
 // Entries calls `visit` until it returns false. That function must not wait, or keep the key.
@@ -105,8 +108,29 @@ func (r Range) within(tx *bbolt.Tx, start time.Time) (found []record) {
 			if bytes.Compare(key, r.Before) >= 0 {
 				break
 			}
-			found = append(found, record{key, value[versionBytes:]})
+			entry := value[versionBytes:]
+			if r.Kind == warrenv1.HistoryKind_HISTORY_KIND_UNSPECIFIED || kindOf(entry) == r.Kind {
+				found = append(found, record{key, entry})
+			}
 		}
 	}
 	return found
+}
+
+// kindField is the number of the field HistoryEntry.kind.
+const kindField = 2
+
+// kindOf returns the kind of an encoded entry. A damaged entry has none.
+func kindOf(entry []byte) warrenv1.HistoryKind {
+	for {
+		field, _, length := protowire.ConsumeField(entry)
+		if length < 0 {
+			return warrenv1.HistoryKind_HISTORY_KIND_UNSPECIFIED
+		}
+		if field == kindField {
+			kind, _ := protowire.ConsumeVarint(entry[protowire.SizeTag(field):])
+			return warrenv1.HistoryKind(kind)
+		}
+		entry = entry[length:]
+	}
 }
