@@ -94,6 +94,9 @@ func all(s state.Snapshot) iter.Seq[string] {
 			}
 		}
 		for t := range s.Tasks() {
+			if lifecycle.Wanted(t) {
+				continue // it is not deleted, and a new leader has more urgent work
+			}
 			if !yield(slotKey(t.GetServiceId(), slot.KeyOf(t))) {
 				return
 			}
