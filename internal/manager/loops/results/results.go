@@ -11,6 +11,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/progress"
 	"github.com/cuemby/warren/internal/manager/rules/rolloutpolicy"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/model/specs"
 	statev1 "github.com/cuemby/warren/proto/warren/state/v1"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -64,11 +65,19 @@ func affected(s state.Snapshot, c state.Change) iter.Seq[string] {
 			}
 		}
 	case interface{ GetServiceId() string }: // revisions and tasks
-		if untested(s.Service(changed.GetServiceId())) {
+		if !starts(c.After) && untested(s.Service(changed.GetServiceId())) {
 			ids = []string{changed.GetServiceId()}
 		}
 	}
 	return slices.Values(ids)
+}
+
+// starts reports whether an object is a task that is on its way to its first start. The steps of this
+// way give a service no result.
+func starts(o state.Object) bool {
+	t, is := o.(*warrenv1.Task)
+	return is && lifecycle.Wanted(t) && t.GetStatus().GetStartedAt() == nil &&
+		t.GetStatus().GetState() < warrenv1.TaskState_TASK_STATE_RUNNING
 }
 
 func decide(s state.Snapshot, id string, now time.Time) (*state.Transaction, time.Time) {

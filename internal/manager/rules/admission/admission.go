@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/cuemby/warren/internal/manager/rules/changes"
+	"github.com/cuemby/warren/internal/manager/rules/progress"
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/model/specs"
@@ -66,6 +67,11 @@ func Create(s state.Snapshot, t *state.Transaction, id string, spec *warrenv1.Se
 	}
 	service := NewService(id, admitted, by, trace)
 	changes.Begin(s, service, changes.User, t.Now())
+	if r := admitted.GetReplicated(); r != nil && r.GetReplicas() == 0 {
+		// No task will test this revision. The results loop would need a second write at once.
+		outcome := progress.OutcomeOf(s, service, t.Now())
+		changes.End(service, outcome.Result, outcome.Message)
+	}
 	revision := NewRevision(s, service, Image{Platforms: spec.GetPlacement().GetImagePlatforms(), RightsOf: rightsOf})
 	if schedule := spec.GetLabels()[specs.ScheduleLabel]; schedule != "" { // requests.CheckRights checks the services of users
 		if err := cmp.Or(CheckScheduledFiles(s, schedule, spec), checkScheduledImages(s, ProgramOf(service, revision))); err != nil {
