@@ -96,7 +96,8 @@ func (l *leadership) markNetworkChange(now state.Snapshot, c state.Change) {
 		}
 		l.markReachChange(now, id, before, after)
 	case *warrenv1.Network:
-		if before, _ := c.Before.(*warrenv1.Network); proto.Equal(before.GetSpec(), object.GetSpec()) {
+		// Services that join a new network have changes of their own.
+		if before, _ := c.Before.(*warrenv1.Network); before == nil || proto.Equal(before.GetSpec(), object.GetSpec()) {
 			return
 		}
 		for s := range now.Services() {

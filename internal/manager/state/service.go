@@ -31,6 +31,14 @@ var serviceKind = &kind[*warrenv1.Service]{
 			}
 			return stringKey(s.GetMeta().GetId())
 		},
+		serviceAliased: func(s *warrenv1.Service) []byte {
+			for _, a := range s.GetSpec().GetNetworks() {
+				if len(a.GetAliases()) > 0 {
+					return stringKey(s.GetMeta().GetId())
+				}
+			}
+			return nil
+		},
 		serviceSharing: func(s *warrenv1.Service) []byte {
 			if s.GetSpec().GetTask().GetSharing() == nil {
 				return nil
@@ -45,7 +53,13 @@ const (
 	serviceAwaitingCompletion = iota
 	serviceSharing
 	serviceDepending
+	serviceAliased
 )
+
+// ServicesAliased iterates by id over the services that have an alias on a network.
+func (s Snapshot) ServicesAliased() iter.Seq[*warrenv1.Service] {
+	return serviceKind.in(s).byKey(serviceAliased)
+}
 
 // ServicesDepending iterates by id over the services that have depends_on.
 func (s Snapshot) ServicesDepending() iter.Seq[*warrenv1.Service] {

@@ -33,6 +33,24 @@ func hasName(spec *warrenv1.ServiceSpec, n networkName) bool {
 	}))
 }
 
+// servicesNamed returns the services that have one of these names, sorted by their own names.
+func servicesNamed(s state.Snapshot, names []networkName) (found []*warrenv1.Service) {
+	for _, n := range names {
+		if service := s.ServiceByName(n.name); service != nil && hasName(service.GetSpec(), n) {
+			found = append(found, service)
+		}
+	}
+	for service := range s.ServicesAliased() {
+		if slices.ContainsFunc(names, func(n networkName) bool { return hasName(service.GetSpec(), n) }) {
+			found = append(found, service)
+		}
+	}
+	slices.SortFunc(found, func(a, b *warrenv1.Service) int {
+		return strings.Compare(a.GetSpec().GetName(), b.GetSpec().GetName())
+	})
+	return slices.Compact(found)
+}
+
 // nameWarnings returns a warning for each name of a service that other services have on the same
 // network, because connections could then reach the wrong service. Services of one stack may share a
 // name intentionally. It does not repeat a warning that already applied to the spec before the update.
@@ -42,7 +60,7 @@ func nameWarnings(s state.Snapshot, before, spec *warrenv1.ServiceSpec) (all []s
 		return nil
 	}
 	stack, others := spec.GetLabels()[specs.StackLabel], map[networkName][]string{}
-	for other := range s.ServicesFrom("") {
+	for _, other := range servicesNamed(s, added) {
 		name := other.GetSpec().GetName()
 		if name == spec.GetName() || other.GetRemoving() || requests.IsScheduled(other) || stack != "" && requests.InStack(other.GetSpec(), stack) {
 			continue

@@ -143,7 +143,7 @@ func DeployWarnings(s, next state.Snapshot, before, spec *warrenv1.ServiceSpec) 
 func unpushedWarning(s state.Snapshot, spec *warrenv1.ServiceSpec) string {
 	name, _, _ := strings.Cut(spec.GetTask().GetContainer().GetImage(), "@")
 	stack := spec.GetLabels()[specs.StackLabel]
-	if name == "" || !strings.Contains(path.Base(name), ":") || s.PushedFor(stack, name) != nil {
+	if !s.HasImages() || !strings.Contains(path.Base(name), ":") || s.PushedFor(stack, name) != nil {
 		return ""
 	}
 	if s.PushedAs(name) != nil && stack == "" { // only operators of the cluster have services outside of stacks
