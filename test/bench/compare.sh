@@ -28,4 +28,7 @@ if ! { make -C "$tree" --old-file=internal/{webui,dashboard}/dist/index.html bui
 	echo "make bench: commit $wanted cannot be built: choose another one" >&2
 	exit 1
 fi
+# The other commit may need another root file system. Its set-up deletes old ones, perhaps also ours.
+"$tree/test/setup.sh" --machines
+./test/setup.sh --machines
 "$@" "$tree"
