@@ -175,3 +175,22 @@ func TestUsedAddressesDetected(t *testing.T) {
 		}
 	}
 }
+
+// The agent was killed in Attach, just after it had created the task's link.
+func TestNodeNetworkStartsAfterInterruptedAttach(t *testing.T) {
+	t.Parallel()
+	h := newHost(t, 3)
+	h.node.IPv6 = ipv6Range
+	h.up()
+	one := h.attach("one", 2)
+	h.shIn(one.ns, "ip link set eth0 down\nip addr flush dev eth0")
+	h.sh("ip link set wvone nomaster down\nip neigh flush dev " + bridge + " nud permanent")
+
+	h.links = h.open()
+	h.up()
+	one = h.attach("one", 2)
+	one.serve()
+	one.serveIPv6()
+	h.asTask().mustReach(one.addr, one)
+	h.asTask().mustCall(ipv6Of(one.addr), ipv6Of(h.node.Addr))
+}

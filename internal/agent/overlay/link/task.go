@@ -432,7 +432,11 @@ func (w *Links) repairTasks(bridge netlink.Link, n Node) error {
 			continue
 		}
 		if readdressed {
-			if err := w.readdress(n, host.Alias, addr); err != nil && !notFound(err) {
+			err := w.readdress(n, host.Alias, addr)
+			if errors.Is(err, unix.ENETDOWN) {
+				continue // the task's end is down after an interrupted Attach, and the next call repairs it
+			}
+			if err != nil && !notFound(err) {
 				return fmt.Errorf("change the addresses of task %s: %w", host.Alias, err)
 			}
 			for _, old := range has {
