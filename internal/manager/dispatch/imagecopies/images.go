@@ -32,8 +32,8 @@ type Image struct {
 	Standby []string
 }
 
-// postponed reports whether further copies wait for the end of a deploy. Those of a pushed image never
-// wait, because no registry has it.
+// postponed reports whether the image is copied to further nodes only after the deploy. A pushed
+// image is copied at once, because no registry has it.
 func (i Image) postponed() bool { return i.Deploying && !i.Pushed }
 
 // OfServices returns the images of the current and of the previous revision of each service. A

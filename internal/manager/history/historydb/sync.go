@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// maxPartBytes is the size from which a period is sent in several messages. Connect reuses its
-	// buffers, and each idle session of an agent holds one. So the buffers of large messages would stay.
+	// maxPartBytes is the approximate size limit of one message. It is small because the Connect
+	// library reuses its buffers, and each idle agent session keeps one of them in memory.
 	maxPartBytes = 16 << 10
 	// maxWaitingBytes is how much a Receiver collects for one transaction.
 	maxWaitingBytes = 1 << 20

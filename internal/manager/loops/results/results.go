@@ -72,8 +72,8 @@ func affected(s state.Snapshot, c state.Change) iter.Seq[string] {
 	return slices.Values(ids)
 }
 
-// starts reports whether an object is a task that is on its way to its first start. The steps of this
-// way give a service no result.
+// starts reports whether an object is a task that should run, but has never started. A change of such
+// a task cannot make its service succeed or fail.
 func starts(o state.Object) bool {
 	t, is := o.(*warrenv1.Task)
 	return is && lifecycle.Wanted(t) && t.GetStatus().GetStartedAt() == nil &&

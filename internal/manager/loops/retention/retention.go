@@ -95,7 +95,7 @@ func all(s state.Snapshot) iter.Seq[string] {
 		}
 		for t := range s.Tasks() {
 			if lifecycle.Wanted(t) {
-				continue // it is not deleted, and a new leader has more urgent work
+				continue // live tasks are never deleted, and skipping them saves time after an election
 			}
 			if !yield(slotKey(t.GetServiceId(), slot.KeyOf(t))) {
 				return

@@ -68,7 +68,7 @@ func Create(s state.Snapshot, t *state.Transaction, id string, spec *warrenv1.Se
 	service := NewService(id, admitted, by, trace)
 	changes.Begin(s, service, changes.User, t.Now())
 	if r := admitted.GetReplicated(); r != nil && r.GetReplicas() == 0 {
-		// No task will test this revision. The results loop would need a second write at once.
+		// Without tasks, the result is already known. Storing it now saves a second raft write.
 		outcome := progress.OutcomeOf(s, service, t.Now())
 		changes.End(service, outcome.Result, outcome.Message)
 	}
