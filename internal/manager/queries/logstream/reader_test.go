@@ -355,7 +355,7 @@ func TestFollowLogsUntilTaskEnds(t *testing.T) {
 func TestFollowLogsUntilJobFinishes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		job := func(state warrenv1.JobState) state.Object {
-			return statetest.Job("report", 1, func(s *warrenv1.Service) { s.Job = &warrenv1.JobRun{State: state} })
+			return statetest.Job("report", 1, func(s *warrenv1.Service) { s.Job = &warrenv1.JobRun{Revision: 1, State: state} })
 		}
 		b := newFixture(t, statetest.Node("n1"), statetest.Node("n2"), job(warrenv1.JobState_JOB_STATE_RUNNING), statetest.Task("t1", "report", 1, "n1"))
 		b.read(&warrenv1.StreamLogsRequest{
@@ -374,6 +374,30 @@ func TestFollowLogsUntilJobFinishes(t *testing.T) {
 		second.caughtUp("2 b")
 		second.end <- io.EOF
 		b.expect("report.1:b")
+		b.ended(true)
+	})
+}
+
+// After `job rerun`, a job has the result of its last run until the leader starts the new run.
+func TestFollowLogsOfJobBeforeNewRunStarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		failed := func(run uint64) state.Object {
+			return statetest.Job("report", 1, func(s *warrenv1.Service) {
+				s.Revision, s.Job = 2, &warrenv1.JobRun{Revision: run, State: warrenv1.JobState_JOB_STATE_FAILED}
+			})
+		}
+		b := newFixture(t, statetest.Node("n1"), failed(1))
+		b.read(&warrenv1.StreamLogsRequest{
+			Target:    &warrenv1.StreamLogsRequest_Service{Service: "report"},
+			Selection: &warrenv1.LogSelection{Follow: true},
+		})
+		b.ended(false)
+		statetest.Put(t, b.store, statetest.Task("t2", "report", 1, "n1"))
+		output := b.streams(1)["t2"]
+		output.caughtUp("1 again")
+		output.end <- io.EOF
+		b.expect("report.1:again")
+		statetest.Put(t, b.store, failed(2))
 		b.ended(true)
 	})
 }

@@ -178,7 +178,7 @@ func (g target) over(s state.Snapshot) bool {
 	if g.task != "" {
 		return lifecycle.Ended(s.Task(g.task).GetStatus().GetState())
 	}
-	return !g.access && s.Service(g.service).GetJob().GetState() > warrenv1.JobState_JOB_STATE_RUNNING
+	return !g.access && specs.JobEnded(s.Service(g.service))
 }
 
 func (g target) includes(t *warrenv1.Task) bool {
