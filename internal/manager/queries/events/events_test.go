@@ -304,3 +304,16 @@ func TestEventLogContainsNewStateChanges(t *testing.T) {
 		}
 	})
 }
+
+func TestLogBeginsAfterPartlyDroppedCommit(t *testing.T) {
+	log := events.NewLog()
+	for i := range 10_030 { // commits of 100 events
+		log.Append(&warrenv1.Event{Time: timestamppb.New(statetest.Epoch.Add(time.Duration(i/100) * time.Second))})
+	}
+	if since := log.Since(); !since.Equal(statetest.Epoch.Add(time.Second)) {
+		t.Errorf("the log claims to have all events since %v", since)
+	}
+	if got, err := log.Reader(statetest.Epoch).Take(20_000); err != nil || len(got) != 9_930 {
+		t.Errorf("got %d events and %v, want all after the first commit", len(got), err)
+	}
+}

@@ -28,6 +28,7 @@ type Log struct {
 	next uint64        // the number of the next event
 	more chan struct{} // closed when the next event is added
 	gap  time.Time     // all events since this time are known; zero if all events are
+	lost time.Time     // the time of the event that was dropped last
 }
 
 // entry is an event without its details, which most readers must not receive.
@@ -87,6 +88,7 @@ func (l *Log) add(events []entry) {
 		if len(l.ring) < capacity {
 			l.ring = append(l.ring, added)
 		} else {
+			l.lost = l.timeOf(l.next - capacity)
 			l.ring[l.next%capacity] = added
 		}
 		l.next++
@@ -110,12 +112,27 @@ func (l *Log) Since() time.Time {
 	defer l.mu.Unlock()
 	since := l.gap
 	if l.next > capacity {
-		if oldest := l.ring[l.next%capacity].GetTime().AsTime(); oldest.After(since) {
+		if oldest := l.timeOf(l.first()); oldest.After(since) {
 			since = oldest
 		}
 	}
 	return since
 }
+
+// first returns the number of the oldest event for new readers. The events of one commit have the same
+// time. If some of them were dropped, the others are skipped too, because the history is read by time,
+// and can only return all of them or none.
+func (l *Log) first() uint64 {
+	oldest := l.next - uint64(len(l.ring))
+	for n := oldest; n < l.next; n++ {
+		if !l.timeOf(n).Equal(l.lost) {
+			return n
+		}
+	}
+	return oldest
+}
+
+func (l *Log) timeOf(n uint64) time.Time { return l.ring[n%capacity].GetTime().AsTime() }
 
 // Reader returns a reader of all future events. If `since` is not zero, the reader first returns
 // the kept events from that time on.
@@ -126,8 +143,8 @@ func (l *Log) Reader(since time.Time) *Reader {
 	if since.IsZero() {
 		return r
 	}
-	for oldest := l.next - uint64(len(l.ring)); r.next > oldest; r.next-- {
-		if l.ring[(r.next-1)%capacity].GetTime().AsTime().Before(since) {
+	for oldest := l.first(); r.next > oldest; r.next-- {
+		if l.timeOf(r.next - 1).Before(since) {
 			break
 		}
 	}
