@@ -101,6 +101,19 @@ func TestServiceWithInvalidNetworksOrPortsRefused(t *testing.T) {
 	}
 }
 
+func TestUpdateServiceWhoseAliasBecameNameOfOtherService(t *testing.T) {
+	s := Serve(t, Network("shop"))
+	web := s.Created("web", OnNetworks("shop"), func(s *warrenv1.ServiceSpec) { s.Networks[0].Aliases = []string{"front"} })
+	s.Created("front", OnNetworks("shop"))
+	s.Created("db", OnNetworks("shop"))
+	update := &warrenv1.UpdateServiceRequest{Ref: "web", Version: web.GetMeta().GetVersion(), Spec: web.GetSpec()}
+	update.Spec.Networks[0].Aliases = []string{"front", "db"}
+	_, err := s.Services.UpdateService(t.Context(), update)
+	Refused(t, err, connect.CodeInvalidArgument, "db is the name of a service")
+	update.Spec.Networks[0].Aliases = []string{"front", "www"}
+	Must(s, s.Services.UpdateService, update)
+}
+
 func TestPortPublishedOnOtherAddressAllowed(t *testing.T) {
 	s := Serve(t)
 	s.Created("web", Ingress(8080, 80), Addresses("127.0.0.1"))

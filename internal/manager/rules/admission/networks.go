@@ -3,6 +3,7 @@ package admission
 import (
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/cuemby/warren/internal/manager/rules/scope"
@@ -36,7 +37,8 @@ func joinNetworks(s state.Snapshot, t *state.Transaction, before, spec *warrenv1
 			if alias == strings.TrimPrefix(spec.GetName(), spec.GetLabels()[specs.StackLabel]+"_") {
 				continue
 			}
-			if other := s.ServiceByName(alias); other != nil && specs.OnNetwork(other.GetSpec(), name) {
+			// A service that was created after the alias must not block changes of this service.
+			if other := s.ServiceByName(alias); other != nil && specs.OnNetwork(other.GetSpec(), name) && !hasAlias(before, name, alias) {
 				broken.add("aliases", fmt.Sprintf("networks[%d].aliases[%d]", i, j), "%s is the name of a service on network %s: choose another alias", alias, name)
 			}
 		}
@@ -45,6 +47,12 @@ func joinNetworks(s state.Snapshot, t *state.Transaction, before, spec *warrenv1
 		return err
 	}
 	return checkAddresses(s, before, spec)
+}
+
+func hasAlias(spec *warrenv1.ServiceSpec, network, alias string) bool {
+	return slices.ContainsFunc(spec.GetNetworks(), func(a *warrenv1.NetworkAttachment) bool {
+		return a.GetNetwork() == network && slices.Contains(a.GetAliases(), alias)
+	})
 }
 
 // maxNetworks limits how many networks an error message lists.
