@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"connectrpc.com/connect/v2"
 	"github.com/alecthomas/kong"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -109,13 +110,15 @@ func (f waitFlag) started(ctx context.Context, s *command.Session, job *warrenv1
 		Target:    &warrenv1.StreamLogsRequest_Service{Service: job.GetMeta().GetId()},
 		Selection: &warrenv1.LogSelection{Follow: true},
 	}
+	look := logtail.Look{Names: job.GetSpec().GetReplicatedJob().GetReplicas() != 1}
 	if earlier != nil {
-		request.Selection.Since = timestamppb.New(job.GetMeta().GetUpdatedAt().AsTime().Add(-clockSkew))
+		began := job.GetMeta().GetUpdatedAt().AsTime()
+		request.Selection.Since = timestamppb.New(began.Add(-clockSkew))
+		look.Skip = ofEarlierRun(ctx, s, began, earlier)
 	}
-	single := job.GetSpec().GetReplicatedJob().GetReplicas() == 1
 	ended, printed, streams := make(chan struct{}), make(chan error, 1), s.Shared()
 	go func() {
-		printed <- logtail.RunUntil(ctx, ended, s.Client, streams, request, logtail.Look{Names: !single, Without: earlier})
+		printed <- logtail.RunUntil(ctx, ended, s.Client, streams, request, look)
 	}()
 	result := progress.AwaitJob(ctx, s.Client, streams, command.RollingTarget(job))
 	close(ended)
@@ -123,4 +126,20 @@ func (f waitFlag) started(ctx context.Context, s *command.Session, job *warrenv1
 		return errors.Join(result, err)
 	}
 	return result
+}
+
+// ofEarlierRun returns a function that recognizes the lines of the runs before the time `began`.
+//
+// Nodes also keep the output of deleted tasks, which `earlier` lacks. A line's time is not enough to
+// recognize them, because the clock of a new task's node may be behind.
+func ofEarlierRun(ctx context.Context, s *command.Session, began time.Time, earlier map[string]bool) func(*warrenv1.LogLine) bool {
+	return func(line *warrenv1.LogLine) bool {
+		task := line.GetTaskId()
+		if _, known := earlier[task]; !known && line.GetTime().AsTime().Before(began) {
+			_, err := s.Tasks.GetTask(ctx, &warrenv1.GetTaskRequest{Ref: task})
+			// The user of a stack is not told whether an unknown task exists.
+			earlier[task] = connect.CodeOf(err) == connect.CodeNotFound || connect.CodeOf(err) == connect.CodePermissionDenied
+		}
+		return earlier[task]
+	}
 }

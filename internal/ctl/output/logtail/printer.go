@@ -56,7 +56,7 @@ func newPrinter(s *output.Streams, look Look, selection *warrenv1.LogSelection) 
 
 // line prints a line. If the line is incomplete, it is kept until the rest arrives.
 func (p *printer) line(l *warrenv1.LogLine) {
-	if p.look.Without[l.GetTaskId()] {
+	if p.look.Skip != nil && p.look.Skip(l) {
 		return
 	}
 	from := source{originOf(l), l.GetStream()}

@@ -23,8 +23,8 @@ type Look struct {
 	Form string
 	// Combined prints the lines of access logs in the combined log format, and not as JSON.
 	Combined bool
-	// Without contains the ids of tasks whose output is not printed.
-	Without map[string]bool
+	// Skip reports whether a line is not printed. It may be nil.
+	Skip func(*warrenv1.LogLine) bool
 }
 
 // Run prints the output that req selects. It returns when the output ends or, if req follows the
