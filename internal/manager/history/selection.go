@@ -51,12 +51,20 @@ func (h *History) newSelection(ctx context.Context, of *warrenv1.HistorySelectio
 	case !s.since.Before(s.until):
 		return nil, refusal.Errorf(refusal.Mistake, "the period must begin in the past, and before its end")
 	case !s.sees.Limited:
-	case of.GetObject() == nodeObject || of.GetObject() == clusterObject,
-		name != "" && !slices.ContainsFunc(s.sees.Stacks, func(stack string) bool { return strings.HasPrefix(name+"_", stack+"_") }):
+	case of.GetObject() == nodeObject || of.GetObject() == clusterObject, name != "" && !s.ownsName(name):
 		return nil, refusal.Errorf(refusal.Forbidden, "user %s may only see the history of %s: ask for the role viewer",
 			caller.From(ctx).Name, cmp.Or(strings.Join(s.sees.Stacks, ", "), "stacks"))
 	}
 	return s, nil
+}
+
+// ownsName reports whether a name belongs to one of the caller's stacks. A service can belong to a stack
+// by its label alone.
+func (s *selection) ownsName(name string) bool {
+	if service := s.state.ServiceByName(name); service != nil && s.sees.Has(service.GetSpec()) {
+		return true
+	}
+	return slices.ContainsFunc(s.sees.Stacks, func(stack string) bool { return strings.HasPrefix(name+"_", stack+"_") })
 }
 
 // visibleFrom reports whether the caller sees the history of a stack, and from when on. The users of a
