@@ -131,7 +131,8 @@ function Charts({ object, web, figures, marks }: Subject & { figures: GetFigures
 function Timeline({ entries, more }: { entries: HistoryEntry[]; more: boolean }) {
 	if (entries.length === 0) return <p class="quiet">No changes or failures in this period.</p>;
 	return (
-		<ol class="timeline" aria-label="Timeline">
+		// biome-ignore lint/a11y/noNoninteractiveTabindex: people scroll with the keyboard
+		<ol class="timeline" aria-label="Timeline" tabIndex={0}>
 			{entries.map((e) => {
 				const repeats = e.repeats > 0 ? ` (${e.repeats + 1} times until ${clock(millis(e.lastTime))})` : "";
 				const text = `${e.text}${e.by && ` (by ${e.by})`}${repeats}`;
