@@ -49,7 +49,9 @@ func TestLostMachine(t *testing.T) {
 }
 
 func TestListsAndSettings(t *testing.T) {
-	b := open(t, workingShop(t).Client)
+	c := workingShop(t)
+	c.ReportMinute(t)
+	b := open(t, c.Client)
 	b.visit("/services")
 	b.sees("8080:80", "api.example.com/v1", "postgres:17", "256 MiB")
 	if b.is(`document.body.innerText.includes("sha256")`) {
@@ -67,7 +69,7 @@ func TestListsAndSettings(t *testing.T) {
 	b.until(first + `"shop_web"`)
 
 	b.visit("/services/shop_web")
-	b.sees("Processors\n0.3", "Memory\n192 MiB", "Requests\n12/s", "Errors (5xx)\n3/s")
+	b.sees("Processors\n0.3", "Memory\n192 MiB", "Requests\n12/s", "Failed requests\n3/s")
 	b.until(`document.querySelector("svg[aria-label='Memory, at most 384 MiB']")`) // of the history
 	b.click("Settings")
 	b.sees("memory: 200M", `- "8080:80"`, "host: shop.example.com")

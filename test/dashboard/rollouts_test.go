@@ -105,6 +105,7 @@ func TestStackDeploys(t *testing.T) {
 // Usage, search by time and the download of output.
 func TestUsageAndOutput(t *testing.T) {
 	c := start(t)
+	c.ReportMinute(t)
 	if err := c.Write("web.1", warrenv1.OutputStream_OUTPUT_STREAM_STDERR, "<b>no database</b>", "ready"); err != nil {
 		t.Fatal(err)
 	}

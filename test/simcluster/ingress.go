@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -168,4 +169,10 @@ func (n *network) hasRoutes(service string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return len(n.routes[service]) > 0
+}
+
+func (n *network) routedServices() []string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.Collect(maps.Keys(n.routes))
 }

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -16,7 +17,8 @@ import (
 // machine contains the facts that a simulated node reports about itself, such as its resources.
 // They are the same for all nodes, except whether warren-ingress runs and whether they have DRBD.
 type machine struct {
-	node *Node
+	node      *Node
+	minuteEnd atomic.Pointer[time.Time] // nil until Cluster.ReportMinute is called
 
 	mu     sync.Mutex
 	pruned bool
@@ -54,12 +56,8 @@ func (m *machine) Changed() <-chan struct{} { return m.node.ingress.facts }
 func (m *machine) Watch(ctx context.Context, what *warrenv1.UsagePurpose, emit func(*warrenv1.NodeUsage) error) error {
 	ticker := time.NewTicker(what.GetInterval().AsDuration())
 	defer ticker.Stop()
-	for first := true; ; first = false {
-		u := m.usage(what)
-		if first && (what.GetMachinesOnly() || what.GetByService() && what.GetServiceId() != "") {
-			u.History = m.history(what)
-		}
-		if err := emit(u); err != nil {
+	for {
+		if err := emit(m.usage(what)); err != nil {
 			return err
 		}
 		select {
@@ -68,19 +66,6 @@ func (m *machine) Watch(ctx context.Context, what *warrenv1.UsagePurpose, emit f
 			return ctx.Err()
 		}
 	}
-}
-
-// history returns the last half hour, in which the services used twice as much memory as now.
-func (m *machine) history(what *warrenv1.UsagePurpose) (all []*warrenv1.NodeUsage) {
-	for ago := 30 * time.Minute; ago > 0; ago -= time.Minute {
-		u := m.usage(what)
-		u.At = timestamppb.New(time.Now().Add(-ago))
-		for _, s := range u.GetServices() {
-			s.MemoryBytes *= 2
-		}
-		all = append(all, u)
-	}
-	return all
 }
 
 func (m *machine) usage(what *warrenv1.UsagePurpose) *warrenv1.NodeUsage {

@@ -146,7 +146,7 @@ func (n *Node) Connect() {
 			Network: n.network, Resources: n.machine, Volumes: disk{n.volumes}, Exec: programs{n.access()},
 			VolumeFiles: transfer.Transfer{Store: n.volumes, Tasks: n.supervisor},
 			Pushes:      n.images, Ingress: n.ingress, SharedFiles: &n.shared, Logger: n.cluster.logger,
-			Addresses: addresses{&n.cluster.lan, n}, Mirrors: n.mirrors,
+			Addresses: addresses{&n.cluster.lan, n}, Mirrors: n.mirrors, Figures: n.machine.addMinute,
 			OnChange: func(manager string, _ error) {
 				n.mu.Lock()
 				defer n.mu.Unlock()
