@@ -49,6 +49,11 @@ const (
 // are disabled again at once.
 const handshakeKeepalive = 25 * time.Second
 
+// crossedHandshakeBytes is the size of a handshake's first message plus that of an answer (sections 5.4.2
+// and 5.4.3 of the paper). A node receives both if two handshakes cross. wireguard-go may then report a
+// session in which it cannot receive. So this session counts only after a further packet has arrived.
+const crossedHandshakeBytes = 148 + 92
+
 // discardEndpoint is the temporary endpoint of a peer that should start the handshake. It is port 9
 // of this machine, which discards packets (RFC 863). So packets to the peer wait in a queue, and no
 // handshake of this node reaches the peer. The peer's first message shows its real endpoint.
@@ -145,7 +150,7 @@ func (d *Device) retryHandshakes(ctx context.Context) error {
 	}
 	silent := map[wgtypes.Key]bool{}
 	for _, s := range status {
-		silent[s.PublicKey] = s.LastHandshake.IsZero()
+		silent[s.PublicKey] = s.LastHandshake.IsZero() || s.ReceivedBytes == crossedHandshakeBytes
 	}
 	now := time.Now()
 	again := map[wgtypes.Key]bool{}

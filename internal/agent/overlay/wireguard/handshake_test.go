@@ -58,6 +58,25 @@ func TestHandshakeAfterBothAddEachOther(t *testing.T) {
 	})
 }
 
+// On a busy machine, a node can stop waiting just when the other node's handshake arrives.
+func TestHandshakeAfterBothStartOne(t *testing.T) {
+	const soon = 4500 * time.Millisecond
+	forKinds(t, func(t *testing.T, kind Kind) {
+		p, rounds := newPairWithoutPeers(t, kind), *handshakeRounds
+		if kind == Userspace && !testing.Short() {
+			rounds *= 10 // about one round in 60 gives a session that cannot receive
+		}
+		for range rounds {
+			p.a.apply(p.aDevice, p.aPort)
+			p.b.apply(p.bDevice, p.bPort)
+			p.aDevice.keyChanged, p.bDevice.keyChanged = time.Time{}, time.Time{} // so neither waits
+			if took := p.connectAtOnce(t); took > soon {
+				t.Errorf("got the first answer after %v, want at most %v", took, soon)
+			}
+		}
+	})
+}
+
 // newPairWithoutPeers returns two machines whose new devices have no peers yet.
 func newPairWithoutPeers(t *testing.T, kind Kind) *pair {
 	p := &pair{a: newHost(t, kind, 1), b: newHost(t, kind, 2), aPort: 51820, bPort: 51821}
