@@ -45,3 +45,14 @@ func TestRemovalFollowsReverseOrderOfDependencies(t *testing.T) {
 		}
 	}
 }
+
+// app depends on db through api, which is not removed.
+func TestRemovalContinuesAfterDependencyIsDropped(t *testing.T) {
+	api := state.Change{Before: statetest.Replicated("api", 1, needs("db")), After: statetest.Replicated("api", 1)}
+	s := statetest.New(t, api.After, statetest.Replicated("db", 1, removing),
+		statetest.Replicated("app", 1, needs("api"), removing), statetest.Task("a", "app", 1, "n1", statetest.Desired(toRemove)),
+	).Snapshot()
+	if !slices.Contains(slices.Collect(affected(s, api)), "db") {
+		t.Error("the loop does not decide about db again")
+	}
+}

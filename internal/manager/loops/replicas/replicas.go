@@ -59,7 +59,7 @@ func all(s state.Snapshot) iter.Seq[string] {
 func affected(s state.Snapshot, c state.Change) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for id := range stopping.Affected(s, c) {
-			if s.Service(id).GetSpec().GetGlobal() != nil && !yield(id) {
+			if service := s.Service(id); (service.GetSpec().GetGlobal() != nil || service.GetRemoving()) && !yield(id) {
 				return
 			}
 		}
