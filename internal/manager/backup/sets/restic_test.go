@@ -3,6 +3,7 @@ package sets
 import (
 	"context"
 	"errors"
+	"io"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -112,7 +113,11 @@ func TestBackupsAndPrunesAfterFailures(t *testing.T) {
 	}
 
 	dying := newNode(t)
-	divert(http.MethodPut, "/index/", func(http.ResponseWriter, *http.Request) { dying.Close() })
+	divert(http.MethodPut, "/index/", func(_ http.ResponseWriter, r *http.Request) {
+		io.Copy(io.Discard, r.Body)
+		dying.Close()
+		<-r.Context().Done() // an answer would confirm a file that was not stored
+	})
 	wantError(t, save(dying, "the node dies with its lock"), relay.ErrLost.Error())
 
 	hold := func(method, part string) <-chan struct{} {
