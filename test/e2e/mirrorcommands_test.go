@@ -293,7 +293,21 @@ func (p *pair) makeLeader(s *story, args []string) error {
 		if leader[1] == machines[0].Name() {
 			return nil
 		}
-		_, err = s.lab.Machine(leader[1]).Run(ctx, "systemctl", "restart", cluster.ManagerUnit)
+		// A leader that stops hands over to the first reachable manager, so the third one stops before it.
+		// The third one then lacks an entry of the log, and cannot win an election when it returns.
+		var others []string
+		for line := range strings.Lines(strings.TrimSpace(managers)) {
+			if name := strings.Fields(line)[0]; name != leader[1] && name != machines[0].Name() {
+				others = append(others, name)
+			}
+		}
+		others = append(others, leader[1])
+		for _, verb := range []string{"stop", "start"} {
+			for _, name := range others {
+				_, failed := s.lab.Machine(name).Run(ctx, "systemctl", verb, cluster.ManagerUnit)
+				err = errors.Join(err, failed)
+			}
+		}
 		return errors.Join(err, errors.New(managers))
 	})
 }
