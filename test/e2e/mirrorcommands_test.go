@@ -293,8 +293,8 @@ func (p *pair) makeLeader(s *story, args []string) error {
 		if leader[1] == machines[0].Name() {
 			return nil
 		}
-		// A leader that stops hands over to the first reachable manager, so the third one stops before it.
-		// The third one then lacks an entry of the log, and cannot win an election when it returns.
+		// Stop the other follower first, so that the leader can only transfer the leadership to the wanted
+		// manager. That follower then has an older log, and cannot win an election after its start.
 		var others []string
 		for line := range strings.Lines(strings.TrimSpace(managers)) {
 			if name := strings.Fields(line)[0]; name != leader[1] && name != machines[0].Name() {

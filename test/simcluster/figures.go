@@ -11,8 +11,9 @@ import (
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
-// ReportMinute makes all nodes report their present usage as that of the last minute, with a peak of twice
-// as much memory. It returns when the history has these figures. Call it only once for a cluster.
+// ReportMinute makes each node send one minute of figures, and waits until the history has them. The
+// figures are the current usage, and the memory peak is twice the current memory. Call it only once
+// for a cluster.
 func (c *Cluster) ReportMinute(t testing.TB) {
 	t.Helper()
 	end := time.Now().Truncate(time.Minute)
@@ -20,7 +21,7 @@ func (c *Cluster) ReportMinute(t testing.TB) {
 		n.machine.minuteEnd.Store(&end)
 	}
 	nodes := &warrenv1.GetFiguresRequest{Of: &warrenv1.HistorySelection{Object: warrenv1.EventObject_EVENT_OBJECT_NODE}}
-	// Figures cannot be watched.
+	// The API has no stream of new figures, so this loop polls.
 	for began := time.Now(); time.Since(began) < time.Minute && times.Wait(t.Context(), 200*time.Millisecond); {
 		res, err := c.Client.History.GetFigures(t.Context(), nodes)
 		if err != nil {

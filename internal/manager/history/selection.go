@@ -58,8 +58,8 @@ func (h *History) newSelection(ctx context.Context, of *warrenv1.HistorySelectio
 	return s, nil
 }
 
-// ownsName reports whether a name belongs to one of the caller's stacks. A service can belong to a stack
-// by its label alone.
+// ownsName reports whether a name belongs to one of the caller's stacks. A service with a stack's
+// label belongs to this stack, even if its name does not begin with the stack's name.
 func (s *selection) ownsName(name string) bool {
 	if service := s.state.ServiceByName(name); service != nil && s.sees.Has(service.GetSpec()) {
 		return true

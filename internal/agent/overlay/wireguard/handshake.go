@@ -49,9 +49,10 @@ const (
 // are disabled again at once.
 const handshakeKeepalive = 25 * time.Second
 
-// crossedHandshakeBytes is the size of a handshake's first message plus that of an answer (sections 5.4.2
-// and 5.4.3 of the paper). A node receives both if two handshakes cross. wireguard-go may then report a
-// session in which it cannot receive. So this session counts only after a further packet has arrived.
+// crossedHandshakeBytes is the size of one handshake request and one answer (sections 5.4.2 and 5.4.3
+// of the paper). A node receives both if two nodes start a handshake at the same time. wireguard-go
+// may then report success, but drop all packets from the peer. So the node repeats the handshake
+// unless another packet has arrived.
 const crossedHandshakeBytes = 148 + 92
 
 // discardEndpoint is the temporary endpoint of a peer that should start the handshake. It is port 9

@@ -130,14 +130,15 @@ func (f waitFlag) started(ctx context.Context, s *command.Session, job *warrenv1
 
 // ofEarlierRun returns a function that recognizes the lines of the runs before the time `began`.
 //
-// Nodes also keep the output of deleted tasks, which `earlier` lacks. A line's time is not enough to
-// recognize them, because the clock of a new task's node may be behind.
+// `earlier` does not contain deleted tasks, but nodes still send their output. A line that is older
+// than `began` can also come from a new task on a node whose clock is behind. So the function asks
+// the manager whether the task exists.
 func ofEarlierRun(ctx context.Context, s *command.Session, began time.Time, earlier map[string]bool) func(*warrenv1.LogLine) bool {
 	return func(line *warrenv1.LogLine) bool {
 		task := line.GetTaskId()
 		if _, known := earlier[task]; !known && line.GetTime().AsTime().Before(began) {
 			_, err := s.Tasks.GetTask(ctx, &warrenv1.GetTaskRequest{Ref: task})
-			// The user of a stack is not told whether an unknown task exists.
+			// For a deleted task, the user of a stack gets PermissionDenied instead of NotFound.
 			earlier[task] = connect.CodeOf(err) == connect.CodeNotFound || connect.CodeOf(err) == connect.CodePermissionDenied
 		}
 		return earlier[task]

@@ -23,7 +23,7 @@ type Look struct {
 	Form string
 	// Combined prints the lines of access logs in the combined log format, and not as JSON.
 	Combined bool
-	// Skip reports whether a line is not printed. It may be nil.
+	// If Skip is set and returns true for a line, this line is not printed.
 	Skip func(*warrenv1.LogLine) bool
 }
 

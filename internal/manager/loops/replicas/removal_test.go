@@ -46,7 +46,7 @@ func TestRemovalFollowsReverseOrderOfDependencies(t *testing.T) {
 	}
 }
 
-// app depends on db through api, which is not removed.
+// app depends on api, and api depended on db. Only app and db are being removed.
 func TestRemovalContinuesAfterDependencyIsDropped(t *testing.T) {
 	api := state.Change{Before: statetest.Replicated("api", 1, needs("db")), After: statetest.Replicated("api", 1)}
 	s := statetest.New(t, api.After, statetest.Replicated("db", 1, removing),
