@@ -113,6 +113,16 @@ var scriptFolders = map[string]struct {
 	"TestMirroredVolumes":   {"mirrors", "for-servers", alone, 4 * time.Minute},
 }
 
+// longScripts contains the estimates of scripts that take much longer than the others in their folder.
+// Without an entry, the queue would stop such a script before its end.
+var longScripts = map[string]time.Duration{
+	"mirrors/large":           40 * time.Minute,
+	"mirrors/many":            12 * time.Minute,
+	"mirrors/memory-pressure": 35 * time.Minute,
+	"mirrors/replaced":        20 * time.Minute,
+	"mirrors/stack-mirror":    12 * time.Minute,
+}
+
 var (
 	testFunction = regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\)`)
 	usesServers  = regexp.MustCompile(`(?m)^(postgres|apps|acme|docker|drill|s3)\b`)
@@ -171,16 +181,13 @@ func storiesIn(files tree, file string) (checks []*check) {
 		for _, script := range files.below([]string{"test/e2e/" + scripts.folder + "/*.txtar"}) {
 			name := strings.TrimSuffix(path.Base(script), ".txtar")
 			c := &check{name: scripts.folder + "/" + name, command: storyCommand + "-test.run '^" + test + "$/^" + name + "$'",
-				lane: scripts.lane, needs: strings.Fields("for-stories " + scripts.needs), sources: []string{script}, estimate: scripts.estimate}
+				lane: scripts.lane, needs: strings.Fields("for-stories " + scripts.needs), sources: []string{script}}
+			c.estimate = cmp.Or(longScripts[c.name], scripts.estimate)
 			switch {
 			case c.name == "packages/local": // "make test" runs it, and must not build other releases
 				c.needs = c.needs[:1]
 			case c.name == "mirrors/upgrade":
 				c.needs = append(c.needs, "for-upgrades")
-			case c.name == "mirrors/many" || c.name == "mirrors/stack-mirror":
-				c.estimate = 12 * time.Minute
-			case c.name == "mirrors/large":
-				c.estimate = 40 * time.Minute
 			case c.name == "scripts/examples" || c.name == "scripts/restart-waits":
 				c.needs = append(c.needs, "for-examples")
 			case c.name == "scripts/examples-wal":
