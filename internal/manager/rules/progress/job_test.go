@@ -16,6 +16,7 @@ func TestProgressOfJob(t *testing.T) {
 		return statetest.Task(fmt.Sprint("t", slot), "job", slot, "n1", edits...)
 	}
 	waits := func(t *warrenv1.Task) { t.Status.Message = "no node fits" }
+	silent := func(t *warrenv1.Task) { t.Status.Serving = false }
 	for _, c := range []struct {
 		name    string
 		state   warrenv1.JobState
@@ -24,6 +25,7 @@ func TestProgressOfJob(t *testing.T) {
 		want    string
 	}{
 		{"one task runs", 1, "", []state.Object{task(1), task(2, statetest.In(complete))}, "1 of 2 running, converged false, reason: "},
+		{"takes no connections", 1, "", []state.Object{task(1, silent), task(2)}, "2 of 2 running, converged false, reason: "},
 		{"interrupted before", 1, "was interrupted", []state.Object{task(1), task(2)}, "2 of 2 running, converged false, reason: was interrupted"},
 		{"interrupted, and waits now", 1, "was interrupted", []state.Object{task(1), task(2, statetest.In(pending), waits)}, "1 of 2 running, converged false, reason: no node fits"},
 		{"complete", 2, "was interrupted", []state.Object{task(1, statetest.In(complete)), task(2, statetest.In(complete))}, "0 of 2 running, converged true, reason: "},

@@ -174,7 +174,7 @@ func describe(service *warrenv1.Service, t *warrenv1.Task) *warrenv1.SlotProgres
 	case !slot.Running(t):
 		message = cmp.Or(failure(status), message)
 	case lifecycle.Wanted(t) && !slot.Serving(t):
-		message = notServing(status)
+		message = notServing(service, status)
 	}
 	return &warrenv1.SlotProgress{
 		Slot: t.GetSlot(), NodeId: t.GetNodeId(), TaskId: t.GetMeta().GetId(),

@@ -125,7 +125,7 @@ func explanations(service *warrenv1.Service, s *slot.Slot, m *mover) []explanati
 				explanation{status.GetMessage(), id, status.GetSince(), status})
 		// Tasks of older revisions will be replaced, unless they wait for their node.
 		case !slot.Serving(t) && (t.GetRevision() == service.GetRevision() || status.GetReason().GetNode().GetWaits()):
-			found = append(found, explanation{notServing(status), id, status.GetSince(), status})
+			found = append(found, explanation{notServing(service, status), id, status.GetSince(), status})
 		case !kept(service, t) && len(s.Live) == 1: // if there is a second task, it explains more than the old one
 			found = append(found, explanation{m.moveReason(t), id, status.GetSince(), nil})
 		}
@@ -147,12 +147,15 @@ func overtaken(s *slot.Slot) bool {
 }
 
 // notServing returns a text that says why a running task receives no connections.
-func notServing(status *warrenv1.TaskStatus) string {
+func notServing(service *warrenv1.Service, status *warrenv1.TaskStatus) string {
 	if h := status.GetHealth(); h.GetState() == warrenv1.HealthState_HEALTH_STATE_UNHEALTHY {
 		if line := lastLine(h.GetOutput()); line != "" {
 			return "is unhealthy: " + line
 		}
 		return cmp.Or(status.GetMessage(), "is unhealthy")
+	}
+	if specs.IsJob(service.GetSpec()) { // a job needs no connections
+		return status.GetMessage()
 	}
 	return cmp.Or(status.GetMessage(), "runs, but does not take connections yet")
 }
