@@ -61,6 +61,7 @@ type leadership struct {
 	sessions map[string]*session // by node
 	audience audience
 	needed   neededBy
+	lastPeer *peerChange
 	waking   bool // the senders will wake up soon: see markPeer
 	// formerly contains the groups that have needed a service, by service. Only watchState uses it.
 	formerly map[string][]string
@@ -101,8 +102,8 @@ func newLeadership(ctx context.Context, s state.Snapshot, d *Dispatcher) *leader
 		began: time.Now(), asked: map[string]struct{}{}, answered: map[string]struct{}{}, vouched: map[string]time.Time{},
 		sessions: map[string]*session{}, audience: audience{}, needed: neededBy{}, peers: encodedPeers{nodes: map[string]encodedPeer{}}, formerly: map[string][]string{}, expected: map[string]chan struct{}{}, disconnected: map[string]time.Time{}, volumes: newVolumeReports(), kept: keptOutput{}, held: heldImages{},
 		addressesDue: make(chan struct{}, 1), nodeConnected: make(chan struct{}, 1), mirrors: &d.mirrors,
-		services: serviceDigests{byID: map[string]serviceDigest{}},
-		missing:  map[string][]*warrenv1.MissingImage{}, copiesDue: make(chan struct{}, 1), faultsDue: make(chan struct{}, 1),
+		services: serviceDigests{byID: map[string]serviceDigest{}}, lastPeer: &peerChange{},
+		missing: map[string][]*warrenv1.MissingImage{}, copiesDue: make(chan struct{}, 1), faultsDue: make(chan struct{}, 1),
 	}
 	l.updateUnreachable(s)
 	l.withdrawals = &withdrawals{leadership: l, tasks: map[string]*withdrawal{}}
@@ -194,7 +195,7 @@ func (l *leadership) startSession(hello *warrenv1.Hello, who caller.Caller, dead
 		}
 		before.end(connect.NewError(connect.CodeAborted, "the node's agent has opened another session"))
 	}
-	l.sessions[node] = s
+	l.sessions[node], s.lastPeer = s, l.lastPeer
 	delete(l.disconnected, node)
 	l.mirrors.Forget(node)
 	delete(l.kept, node) // an agent reports its kept output only if there is any

@@ -23,7 +23,7 @@ const maxNetworkBytes = 16 << 10
 type networkChanges struct {
 	config                 bool // the node's own configuration
 	allPeers, allEndpoints bool
-	peers                  map[string]struct{} // nodes
+	peers                  []string // nodes; only takeOutgoing sets this field
 	services, tasks        map[string]struct{}
 	joined                 map[string]struct{} // groups of nodes: see audience
 	regrouped              bool                // the node may have to join other groups
@@ -38,7 +38,6 @@ func (n *networkChanges) add(more networkChanges) {
 	n.config = n.config || more.config
 	n.allPeers = n.allPeers || more.allPeers
 	n.allEndpoints = n.allEndpoints || more.allEndpoints
-	n.peers = union(n.peers, more.peers)
 	n.services = union(n.services, more.services)
 	n.tasks = union(n.tasks, more.tasks)
 	n.joined = union(n.joined, more.joined)
@@ -58,15 +57,10 @@ func union(set, ids map[string]struct{}) map[string]struct{} {
 func idSet(id string) map[string]struct{} { return map[string]struct{}{id: {}} }
 
 func (s *session) markNetwork(n networkChanges) {
-	s.addNetwork(n)
-	s.wakeSender()
-}
-
-// addNetwork marks changes without waking the sender. They are sent together with the next message.
-func (s *session) addNetwork(n networkChanges) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	s.network.add(n)
+	s.mu.Unlock()
+	s.wakeSender()
 }
 
 // markNetworkChange marks in each session the parts of the network configuration that must be sent
@@ -149,12 +143,7 @@ const peerDelay = 400 * time.Microsecond
 func (l *leadership) markPeer(node string, isNew bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	mark := networkChanges{peers: idSet(node)}
-	for _, s := range l.sessions {
-		if s.node != node {
-			s.addNetwork(mark)
-		}
-	}
+	l.lastPeer = l.lastPeer.append(node)
 	if delay := peerDelay * time.Duration(len(l.sessions)-fullRateSessions); delay <= 0 || !isNew {
 		l.wakeSenders()
 	} else if !l.waking {
@@ -336,7 +325,7 @@ func changedTasks(now state.Snapshot, added []*warrenv1.Service, n networkChange
 
 // selectObjects yields all objects, or those with the given ids. A deleted object is yielded as
 // nil.
-func selectObjects[T state.Object](all bool, ids map[string]struct{}, every iter.Seq[T], get func(string) T) iter.Seq2[string, T] {
+func selectObjects[T state.Object](all bool, ids []string, every iter.Seq[T], get func(string) T) iter.Seq2[string, T] {
 	return func(yield func(string, T) bool) {
 		if all {
 			for o := range every {
@@ -346,7 +335,7 @@ func selectObjects[T state.Object](all bool, ids map[string]struct{}, every iter
 			}
 			return
 		}
-		for id := range ids {
+		for _, id := range ids {
 			if !yield(id, get(id)) {
 				return
 			}

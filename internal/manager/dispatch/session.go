@@ -61,6 +61,8 @@ type session struct {
 	sentDirectory *warrenv1.Directory
 	// sentConfig is the last network configuration that was sent. Only the sender uses it.
 	sentConfig *warrenv1.NetworkConfig
+	// lastPeer is the last change of a peer that was sent. Only the sender uses it.
+	lastPeer *peerChange
 	// These digests are from the agent's hello, and nil after the first messages. Only the sender uses them.
 	peersDigest    []byte
 	serviceDigests map[string]uint64
@@ -176,6 +178,7 @@ func (s *session) takeOutgoing() outgoing {
 	out := outgoing{heartbeat: s.unansweredHeartbeats > 0, ask: s.ask, full: s.full, directory: s.directory, deletions: s.deletions, queued: s.queued}
 	s.unansweredHeartbeats, s.full, s.directory, s.deletions, s.queued = 0, false, false, false, nil
 	out.network, s.network = s.network, networkChanges{}
+	out.network.peers, s.lastPeer = s.lastPeer.later(s.node)
 	out.keep, s.keep = s.keep, nil
 	s.ask = false
 	out.shared, s.shared = s.shared, sharedChanges{}

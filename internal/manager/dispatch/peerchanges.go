@@ -1,0 +1,34 @@
+package dispatch
+
+import (
+	"slices"
+	"sync/atomic"
+)
+
+// peerChange is an entry in the list of the nodes that have changed as peers. All sessions share this
+// list, and each of them remembers the last entry that it has read. A set for each session would need 12
+// million insertions when 5,000 nodes join. The garbage collector frees the entries that all have read.
+type peerChange struct {
+	node string
+	next atomic.Pointer[peerChange]
+}
+
+// append adds an entry after c, which must be the last one, and returns the new entry.
+func (c *peerChange) append(node string) *peerChange {
+	next := &peerChange{node: node}
+	c.next.Store(next)
+	return next
+}
+
+// later returns the nodes of the entries after c, without `self` and without duplicates. It also returns
+// the last entry.
+func (c *peerChange) later(self string) (nodes []string, last *peerChange) {
+	last = c
+	for next := c.next.Load(); next != nil; next = next.next.Load() {
+		if last = next; next.node != self {
+			nodes = append(nodes, next.node)
+		}
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes), last
+}
