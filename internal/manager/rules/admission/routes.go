@@ -235,8 +235,10 @@ func IngressNotice(s state.Snapshot) string {
 		return ""
 	}
 	var names []string
-	for n := range netconfig.IngressNodes(s) {
-		names = append(names, n.GetFacts().GetHostname())
+	for n := range s.Nodes() {
+		if netconfig.RunsIngress(n) { // a node that is down needs the keys when it returns
+			names = append(names, n.GetFacts().GetHostname())
+		}
 	}
 	if len(names) == 0 {
 		return ""
