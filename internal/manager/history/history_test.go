@@ -70,6 +70,18 @@ func TestRightsToEntries(t *testing.T) {
 	}
 }
 
+func TestServiceHasDeploysOfItsOwnStackOnly(t *testing.T) {
+	h := newHistory(t, statetest.Replicated("shop_test_web", 1, func(s *warrenv1.Service) {
+		s.Spec.Labels = map[string]string{specs.StackLabel: "shop_test"}
+	}))
+	h.note(0, &warrenv1.HistoryEntry{Stack: "shop", Text: "other"})
+	h.note(0, &warrenv1.HistoryEntry{Stack: "shop_test", Text: "own"})
+	req := &warrenv1.ListHistoryRequest{All: true, Of: &warrenv1.HistorySelection{Name: "shop_test_web"}}
+	if got := fmt.Sprint(h.lines(t, warrenv1.Role_ROLE_ADMIN, req)); got != "[own]" {
+		t.Errorf("got %s, want [own]", got)
+	}
+}
+
 func TestCrashLoopIsOneLine(t *testing.T) {
 	h := newHistory(t)
 	const crashes = 2500

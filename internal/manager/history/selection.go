@@ -12,6 +12,7 @@ import (
 	"github.com/cuemby/warren/internal/manager/rules/refusal"
 	"github.com/cuemby/warren/internal/manager/rules/scope"
 	"github.com/cuemby/warren/internal/manager/state"
+	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/times"
 	"github.com/cuemby/warren/internal/trust/caller"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -88,8 +89,8 @@ func (s *selection) hasEntry(e *warrenv1.HistoryEntry) bool {
 		return false
 	}
 	// The history of a service includes the deploys of its stack, and that of a node the manager on its machine.
-	ofStack := e.GetService() == "" && e.GetStack() != "" && strings.HasPrefix(s.GetName(), e.GetStack()+"_") &&
-		s.state.ServiceByName(s.GetName()) != nil
+	ofStack := e.GetService() == "" && e.GetStack() != "" &&
+		s.state.ServiceByName(s.GetName()).GetSpec().GetLabels()[specs.StackLabel] == e.GetStack()
 	ofManager := e.GetEvent().GetObject() == warrenv1.EventObject_EVENT_OBJECT_MANAGER && s.names(nodeObject, e.GetEvent().GetObjectName())
 	return s.GetName() == "" || ofStack || ofManager ||
 		s.names(stackObject, e.GetStack()) || s.names(serviceObject, e.GetService()) || s.names(nodeObject, e.GetNode())
