@@ -35,6 +35,16 @@ func TestDiffShowsChangedLinesBelowTheirKeys(t *testing.T) {
 	}
 }
 
+func TestSummaryOfRestart(t *testing.T) {
+	for env, want := range map[string]string{"A=x": "web started again", "A=y": "web has other settings"} {
+		after := deployOf("shop:1", 1, env)
+		after.Services[1].Task.Force++
+		if got := Summary("shop", deployOf("shop:1", 1, "A=x"), after); got != want {
+			t.Errorf("with %s: got %q, want %q", env, got, want)
+		}
+	}
+}
+
 func TestDiffIsEmptyOnlyForEqualFiles(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		draw := func() (*warrenv1.StackSpec, string) {

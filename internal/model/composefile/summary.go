@@ -73,12 +73,18 @@ func serviceChange(before, after *warrenv1.ServiceSpec) string {
 		return fmt.Sprintf("%d → %d replicas", specs.Replicas(before), specs.Replicas(after))
 	case !proto.Equal(withoutVersions(before), withoutVersions(after)):
 		return "has other settings"
+	case before.GetTask().GetForce() != after.GetTask().GetForce():
+		return "started again"
 	}
 	return ""
 }
 
+// withoutVersions returns a spec without the versions of its secrets, and without its count of restarts.
 func withoutVersions(s *warrenv1.ServiceSpec) *warrenv1.ServiceSpec {
 	s = proto.CloneOf(s)
+	if task := s.GetTask(); task != nil {
+		task.Force = 0
+	}
 	for _, use := range s.GetTask().GetContainer().GetSecrets() {
 		use.Version = 0
 	}
