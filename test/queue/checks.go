@@ -114,7 +114,7 @@ var scriptFolders = map[string]struct {
 }
 
 // longScripts contains the estimates of scripts that take much longer than the others in their folder.
-// Without an entry, the queue would stop such a script before its end.
+// With the default estimate, the queue would stop these scripts too early.
 var longScripts = map[string]time.Duration{
 	"mirrors/large":           40 * time.Minute,
 	"mirrors/many":            12 * time.Minute,

@@ -5,9 +5,11 @@ import (
 	"sync/atomic"
 )
 
-// peerChange is an entry in the list of the nodes that have changed as peers. All sessions share this
-// list, and each of them remembers the last entry that it has read. A set for each session would need 12
-// million insertions when 5,000 nodes join. The garbage collector frees the entries that all have read.
+// peerChange is an entry in the list of changed peers. All sessions share this list, and each
+// session remembers the last entry that it has read. The garbage collector frees an entry after all
+// sessions have passed it.
+//
+// A separate set for each session would need 12 million insertions when 5,000 nodes join.
 type peerChange struct {
 	node string
 	next atomic.Pointer[peerChange]

@@ -61,7 +61,7 @@ type session struct {
 	sentDirectory *warrenv1.Directory
 	// sentConfig is the last network configuration that was sent. Only the sender uses it.
 	sentConfig *warrenv1.NetworkConfig
-	// lastPeer is the last change of a peer that was sent. Only the sender uses it.
+	// lastPeer is this session's position in the list of changed peers. Only the sender uses it.
 	lastPeer *peerChange
 	// These digests are from the agent's hello, and nil after the first messages. Only the sender uses them.
 	peersDigest    []byte
