@@ -14,6 +14,18 @@ import (
 	"github.com/cuemby/warren/test/simcluster"
 )
 
+// leastWork runs a function several times, and returns the smallest results of work. A single run can
+// include work that a manager does in the background, such as recording an earlier deploy in the history.
+func leastWork(t *testing.T, what string, do func()) (allocations, bytes float64) {
+	t.Helper()
+	allocations, bytes = work(t, what, do)
+	for range 3 {
+		a, b := work(t, what, do)
+		allocations, bytes = min(allocations, a), min(bytes, b)
+	}
+	return allocations, bytes
+}
+
 // work returns how often the process allocates memory while a function runs, and how many bytes. Unlike
 // a duration, these numbers do not depend on the load of the machine.
 func work(t *testing.T, what string, do func()) (allocations, bytes float64) {
@@ -80,8 +92,7 @@ func TestDryRunGrowsWithFolders(t *testing.T) {
 					must(stacks.DeployStack(t.Context(), r))
 				}
 				r.DryRun = true
-				must(stacks.DeployStack(t.Context(), r)) // fills caches
-				return work(t, fmt.Sprint(count, " folders"), func() {
+				return leastWork(t, fmt.Sprint(count, " folders"), func() {
 					if got := len(must(stacks.DeployStack(t.Context(), r)).GetFolders()); got != count {
 						t.Fatalf("the plan has %d folders", got)
 					}
