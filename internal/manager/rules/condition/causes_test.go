@@ -97,6 +97,16 @@ func TestStoppedJobIsNoProblemOfItsStack(t *testing.T) {
 	}
 }
 
+func TestStartedJobNeedsNoConnections(t *testing.T) {
+	job := statetest.Job("report", 1, func(s *warrenv1.Service) {
+		s.Job = &warrenv1.JobRun{Revision: 1, State: warrenv1.JobState_JOB_STATE_RUNNING}
+	})
+	j := judge(t, job, statetest.Task("a", "report", 1, "n1", statetest.NotServing))
+	if got := text(j.ExplainService(j.ServiceByName("report"))); !strings.Contains(got, "has started") || strings.Contains(got, "connections") {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestCopyOfMachineThatJoinedAgain(t *testing.T) {
 	volume := &warrenv1.Volume{Meta: &warrenv1.Meta{Id: "v"}, Spec: &warrenv1.VolumeSpec{Name: "data"}}
 	on := func(node, data string, slots ...string) *warrenv1.VolumeCopy {

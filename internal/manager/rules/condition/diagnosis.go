@@ -65,6 +65,8 @@ func (s Judge) diagnose(t *warrenv1.Task) (c cause, wrong bool) {
 	case why.GetCode() == warrenv1.ReasonCode_REASON_CODE_NOT_LISTENING:
 		c.starting = true
 		c.rank, c.key, c.message, c.remedy = notListening, status.GetMessage(), status.GetMessage(), s.remedy(t, why)
+	case specs.IsJob(s.Service(t.GetServiceId()).GetSpec()): // a job needs no connections
+		c.rank, c.key, c.message = inProgress, "not serving", cmp.Or(status.GetMessage(), "has started")
 	default:
 		c.rank, c.key, c.message = inProgress, "not serving", cmp.Or(status.GetMessage(), "runs, but does not take connections yet")
 	}
