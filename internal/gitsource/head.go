@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/cuemby/warren/internal/rpc/outbound"
@@ -107,8 +108,10 @@ func (r Remote) Proxy() string {
 
 var (
 	refLine       = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64}) refs/heads/([^\x00\n]+)`)
-	defaultBranch = regexp.MustCompile(`[\x00 ]symref=HEAD:refs/heads/(\S{1,250})`)
-	errNotGit     = errors.New("the server does not answer like a Git server: use the URL that `git clone` uses")
+	defaultBranch = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`[\x00 ]symref=HEAD:refs/heads/(\S{1,250})`)
+	})
+	errNotGit = errors.New("the server does not answer like a Git server: use the URL that `git clone` uses")
 )
 
 // findHead searches the list of references with which a server starts each connection: see
@@ -120,7 +123,7 @@ func findHead(refs io.Reader, branch string) (Head, error) {
 		if err != nil {
 			return Head{}, err
 		}
-		if m := defaultBranch.FindStringSubmatch(line); m != nil && CheckBranch(m[1]) == nil {
+		if m := defaultBranch().FindStringSubmatch(line); m != nil && CheckBranch(m[1]) == nil {
 			branch = cmp.Or(branch, strings.ToValidUTF8(m[1], "?"))
 		}
 		switch m := refLine.FindStringSubmatch(line); {

@@ -44,15 +44,14 @@ const (
 // reports that it has not executed the call, failover tries the other managers. It repeats a call
 // that may have been executed only if the call changes nothing.
 type failover struct {
-	scheme     string
-	addrs      []string
-	transport  http.RoundTripper
-	streams    http.RoundTripper // for calls whose request is a stream
-	downloads  http.RoundTripper // for calls whose answer is the content of files
-	dialer     *dialer
-	procedures map[string]procedure
-	onStale    func(since time.Time)
-	stale      sync.Once
+	scheme    string
+	addrs     []string
+	transport http.RoundTripper
+	streams   http.RoundTripper // for calls whose request is a stream
+	downloads http.RoundTripper // for calls whose answer is the content of files
+	dialer    *dialer
+	onStale   func(since time.Time)
+	stale     sync.Once
 
 	mu    sync.Mutex
 	last  int  // index of the manager that answered last
@@ -65,7 +64,7 @@ func newFailover(o Options) (*failover, error) {
 		return nil, err
 	}
 	d := newDialer(o.Socket)
-	f := &failover{dialer: d, addrs: o.Addrs, procedures: procedures(), onStale: o.OnStale}
+	f := &failover{dialer: d, addrs: o.Addrs, onStale: o.OnStale}
 	newTransport := func(pings http.HTTP2Config) *http.Transport {
 		return &http.Transport{Protocols: new(http.Protocols), DialContext: d.dial, HTTP2: &pings}
 	}
@@ -124,7 +123,7 @@ func (f *failover) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := f.procedures[req.URL.Path]
+	p := procedureAt(req.URL.Path)
 	if strings.HasPrefix(req.URL.Path, imagePath) {
 		p.repeatable = true
 	}

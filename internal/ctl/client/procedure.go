@@ -1,7 +1,7 @@
 package client
 
 import (
-	"fmt"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -24,24 +24,17 @@ type procedure struct {
 	download bool
 }
 
-// procedures returns the RPCs of the API by path.
-func procedures() map[string]procedure {
-	all := map[string]procedure{}
-	api := warrenv1.File_warren_v1_access_proto.Package()
-	protoregistry.GlobalFiles.RangeFilesByPackage(api, func(file protoreflect.FileDescriptor) bool {
-		for s := range file.Services().Len() {
-			service := file.Services().Get(s)
-			for m := range service.Methods().Len() {
-				method := service.Methods().Get(m)
-				all[fmt.Sprintf("/%s/%s", service.FullName(), method.Name())] = procedure{
-					repeatable: !accessOf(method).GetWrite(), stream: method.IsStreamingServer(), unary: !method.IsStreamingServer(),
-					download: method.IsStreamingServer() && hasBytes(method.Output()),
-				}
-			}
-		}
-		return true
-	})
-	return all
+// procedureAt returns the RPC at a path such as /warren.v1.NodeService/ListNodes. It reads only the
+// descriptor of this RPC, because decoding those of the whole API would delay every command.
+func procedureAt(path string) procedure {
+	name := strings.Replace(strings.TrimPrefix(path, "/"), "/", ".", 1)
+	found, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
+	method, ok := found.(protoreflect.MethodDescriptor)
+	if !ok || method.ParentFile().Package() != warrenv1.File_warren_v1_access_proto.Package() {
+		return procedure{}
+	}
+	stream := method.IsStreamingServer()
+	return procedure{repeatable: !accessOf(method).GetWrite(), stream: stream, unary: !stream, download: stream && hasBytes(method.Output())}
 }
 
 // accessOf returns who may call an RPC, and how.

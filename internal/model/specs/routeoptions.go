@@ -208,7 +208,7 @@ func (c *checker) redirect(field string, r *warrenv1.Route) {
 	case to == "":
 		c.add("route.redirect", field, "the route %s names no target of its redirect: add for example redirect=example.com", RouteAddress(r))
 	case err != nil || u.Scheme != "" && !isWebURL(u) || u.User != nil ||
-		!routeHostName.MatchString(u.Hostname()) || strings.HasPrefix(u.Host, "*"):
+		!routeHostName().MatchString(u.Hostname()) || strings.HasPrefix(u.Host, "*"):
 		c.add("route.redirect", field, "%q is not a host name in lower case, such as example.com or https://example.com/shop", said)
 	case strings.ContainsAny(to, "?#"):
 		c.add("route.redirect", field, "%q: a redirect keeps the query of the request: remove the part that begins with ? or #", said)

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/cuemby/warren/internal/model/reason"
 	"github.com/cuemby/warren/internal/texts"
@@ -120,7 +121,9 @@ func (c *checker) routes(spec *warrenv1.ServiceSpec) {
 }
 
 // routeHostName matches host names in lower case, and IPv4 addresses. The first label can be *.
-var routeHostName = regexp.MustCompile(`^(\*\.)?([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?\.)*[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$`)
+var routeHostName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(\*\.)?([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?\.)*[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$`)
+})
 
 func (c *checker) routeHost(field, host string) {
 	said := texts.Shorten(host, 80)
@@ -132,7 +135,7 @@ func (c *checker) routeHost(field, host string) {
 	name, port, hasPort := strings.Cut(name, ":")
 	lower := strings.TrimSuffix(strings.ToLower(host), ".")
 	switch {
-	case len(host) <= 253 && routeHostName.MatchString(host):
+	case len(host) <= 253 && routeHostName().MatchString(host):
 	case hasPort && strings.Contains(port, ":"):
 		c.add("route.host", field, "%q is an IPv6 address: a route needs a host name", said)
 	case hasPort:
@@ -141,7 +144,7 @@ func (c *checker) routeHost(field, host string) {
 		c.add("route.host", field, "%q contains a path: write %q, and the path %q", said, name, "/"+path)
 	case strings.ContainsFunc(host, func(r rune) bool { return r > 0x7f }):
 		c.add("route.host", field, "%q contains letters that host names do not have: write its ASCII form, which begins with xn--", said)
-	case routeHostName.MatchString(lower):
+	case routeHostName().MatchString(lower):
 		c.add("route.host", field, "%q must be in lower case and without a dot at its end: write %q", said, lower)
 	case strings.Contains(strings.TrimPrefix(host, "*."), "*"):
 		c.add("route.host", field, "%q: only the whole first part can be *, as in *.example.com", said)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"regexp"
+	"sync"
 	"time"
 
 	"github.com/cuemby/warren/internal/times"
@@ -156,9 +157,11 @@ func (ca *CA) Issue(key *ecdsa.PublicKey, who Identity, life time.Duration, now 
 
 // dnsName matches the host names that a certificate may contain. Issue omits all others, because
 // the name of a machine can be any text.
-var dnsName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,63}(\.[A-Za-z0-9_-]{1,63})*$`)
+var dnsName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[A-Za-z0-9_-]{1,63}(\.[A-Za-z0-9_-]{1,63})*$`)
+})
 
-func isDNSName(host string) bool { return len(host) <= 253 && dnsName.MatchString(host) }
+func isDNSName(host string) bool { return len(host) <= 253 && dnsName().MatchString(host) }
 
 // IssuedAt returns the time at which a certificate was created. The certificate's validity starts
 // earlier, because new certificates are backdated.

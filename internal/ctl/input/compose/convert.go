@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/compose-spec/compose-go/v2/types"
 
@@ -209,7 +210,9 @@ func (c *converter) labels(given map[string]string) map[string]string {
 }
 
 // name matches the valid names of services and networks.
-var name = regexp.MustCompile(`^[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?$`)
+var name = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?$`)
+})
 
 var notInNames = regexp.MustCompile(`[^a-z0-9_-]+`)
 
@@ -227,7 +230,7 @@ func (c *converter) adapted(at Position, what, given string) string {
 		c.problem(at, "the name of the %s is empty", what)
 	case len(adapted) > 63:
 		c.problem(at, "the %s is named %s, which has %d characters, but at most 63 are possible: use a shorter name", what, adapted, len(adapted))
-	case !name.MatchString(adapted):
+	case !name().MatchString(adapted):
 		c.problem(at, "%q cannot be the name of a %s: use a-z, 0-9, - and _", given, what)
 	case adapted != given:
 		c.note(at, given, "the %s is named %s, because names consist of a-z, 0-9, - and _", what, adapted)
@@ -340,7 +343,9 @@ const (
 )
 
 // secretName matches the valid names of secrets and configs.
-var secretName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_.-]{0,62}[A-Za-z0-9])?$`)
+var secretName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_.-]{0,62}[A-Za-z0-9])?$`)
+})
 
 // secret adds a secret or a config with its value. section is the key of the file that declares it.
 func (c *converter) secret(section, key string, o types.FileObjectConfig) {
@@ -382,7 +387,7 @@ func (c *converter) secret(section, key string, o types.FileObjectConfig) {
 	switch {
 	case len(value) > limit:
 		c.problem(at.near("file"), "the %s %s is too large: the limit is %d bytes", what, key, limit)
-	case !secretName.MatchString(o.Name):
+	case !secretName().MatchString(o.Name):
 		c.problem(at.near("name"), "the %s would be named %s, but a name has at most 64 letters, digits and _ . -: set another one with the key name", what, o.Name)
 	case o.TemplateDriver != "" && o.TemplateDriver != "golang":
 		c.problem(at.near("template_driver"), "%q is not known: the only driver for templates is golang", o.TemplateDriver)
