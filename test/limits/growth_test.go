@@ -14,8 +14,8 @@ import (
 	"github.com/cuemby/warren/test/simcluster"
 )
 
-// leastWork runs a function several times, and returns the smallest results of work. A single run can
-// include work that a manager does in the background, such as recording an earlier deploy in the history.
+// leastWork measures a function four times, and returns the lowest numbers. One measurement can be
+// too high, because the first run fills caches and the manager also allocates in the background.
 func leastWork(t *testing.T, what string, do func()) (allocations, bytes float64) {
 	t.Helper()
 	allocations, bytes = work(t, what, do)

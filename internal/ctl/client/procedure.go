@@ -25,7 +25,7 @@ type procedure struct {
 }
 
 // procedureAt returns the RPC at a path such as /warren.v1.NodeService/ListNodes. It reads only the
-// descriptor of this RPC, because decoding those of the whole API would delay every command.
+// descriptor of this RPC, because decoding all descriptors would delay every command.
 func procedureAt(path string) procedure {
 	name := strings.Replace(strings.TrimPrefix(path, "/"), "/", ".", 1)
 	found, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
