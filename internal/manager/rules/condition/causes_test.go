@@ -105,6 +105,9 @@ func TestStartedJobNeedsNoConnections(t *testing.T) {
 	if got := text(j.ExplainService(j.ServiceByName("report"))); !strings.Contains(got, "has started") || strings.Contains(got, "connections") {
 		t.Errorf("got %q", got)
 	}
+	if got := j.ExplainTask(j.Task("a")).String(); !strings.Contains(got, "running") || strings.Contains(got, "connections") {
+		t.Errorf("the task: got %q", got)
+	}
 }
 
 func TestCopyOfMachineThatJoinedAgain(t *testing.T) {

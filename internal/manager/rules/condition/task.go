@@ -50,7 +50,7 @@ func (s Judge) actualOfTask(t *warrenv1.Task) string {
 		text += ", health: " + texts.Enum(health)
 	}
 	switch closed := status.GetClosedPorts(); {
-	case slot.Running(t) && !slot.Serving(t):
+	case slot.Running(t) && !slot.Serving(t) && !specs.IsJob(s.Service(t.GetServiceId()).GetSpec()):
 		text += ", takes no connections"
 	case len(closed) > 0:
 		text += ", does not listen on " + reason.JoinPorts(reason.PortNames(closed))
