@@ -135,15 +135,7 @@ func (d *daemon) handle(ctx context.Context, c *connection, r link.Request) *lin
 	case r.Assign != nil:
 		d.assign(ctx, r.Assign)
 	case r.Acquire != nil:
-		grant := &link.Grant{Volume: r.Acquire.Volume, User: r.Acquire.User}
-		if v := d.volumes[grant.Volume]; v == nil || !v.status.Report.Offered {
-			grant.Error = errNotOffered.Error()
-		} else if err := v.acquire(*r.Acquire); err != nil {
-			grant.Error = err.Error()
-		} else {
-			grant.Path = v.dataPath(servingMount)
-		}
-		return grant
+		return d.grant(*r.Acquire)
 	case r.Free != nil:
 		if v := d.volumes[r.Free.Volume]; v != nil {
 			v.free(r.Free.User)
@@ -168,17 +160,23 @@ func (d *daemon) handle(ctx context.Context, c *connection, r link.Request) *lin
 }
 
 func (d *daemon) assign(ctx context.Context, all *link.Assign) {
+	unchanged := map[*volume]bool{}
 	for _, v := range d.volumes {
 		v.assigned = false
-		v.wake.send()
 	}
 	for _, a := range all.Volumes {
 		if !validID.MatchString(a.Record.Volume) || all.Self == "" {
 			d.Logger.Error("an assignment is invalid, and is ignored", "volume", a.Record.Volume, "node", all.Self)
 			continue
 		}
-		v := d.ensure(ctx, a.Record.Volume)
-		v.assigned, v.assignment = true, assignment{Assignment: a, self: all.Self}
+		v, next := d.ensure(ctx, a.Record.Volume), assignment{Assignment: a, self: all.Self}
+		unchanged[v] = reflect.DeepEqual(v.assignment, next)
+		v.assigned, v.assignment = true, next
+	}
+	for _, v := range d.volumes {
+		if !unchanged[v] {
+			v.wake.send()
+		}
 	}
 }
 

@@ -40,7 +40,7 @@ type Config struct {
 
 	// Tests replace these.
 	host      host.Host
-	subscribe func(changed func()) (io.Closer, error)
+	subscribe func(changed func(volume string)) (io.Closer, error)
 }
 
 const (
@@ -150,7 +150,7 @@ func start(ctx context.Context, config Config, uninstall bool) (*daemon, error) 
 	}
 	d := &daemon{Config: config, uninstall: uninstall, changed: newSignal(), volumes: map[string]*volume{}}
 	d.pool = storage.Pool{Host: d.host, Dir: d.DataDir, Group: d.VolumeGroup}
-	d.module = &drbd.Module{Host: d.host, RunDir: d.host.Path(runDir), Subscribe: d.subscribe, Changed: d.wakeAll, AllowUntested: d.AllowUntested}
+	d.module = &drbd.Module{Host: d.host, RunDir: d.host.Path(runDir), Subscribe: d.subscribe, Changed: d.wake, AllowUntested: d.AllowUntested}
 	if err := os.MkdirAll(d.host.Path(runDir), 0o700); err != nil {
 		return nil, err
 	}
@@ -223,11 +223,14 @@ func (d *daemon) retire(v *volume) bool {
 	return true
 }
 
-func (d *daemon) wakeAll() {
+// wake makes one volume observe its state, or all volumes for drbd.AnyVolume.
+func (d *daemon) wake(id string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, v := range d.volumes {
-		v.wake.send()
+		if id == v.id || id == drbd.AnyVolume {
+			v.wake.send()
+		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/cuemby/warren/internal/mirrordaemon/drbd"
+	"github.com/cuemby/warren/internal/mirrordaemon/storage"
 	"github.com/cuemby/warren/internal/mirrordaemon/users"
 	"github.com/cuemby/warren/internal/model/mirror/link"
 )
@@ -19,6 +20,33 @@ type lease struct {
 	// Ended means that the lease was freed, or that its user was killed. The volume still counts as
 	// used until the control group has no processes left.
 	Ended bool
+}
+
+// grant answers a request for a lease. The caller holds d.mu.
+func (d *daemon) grant(l link.Lease) *link.Grant {
+	grant := &link.Grant{Volume: l.Volume, User: l.User}
+	var err error
+	if v := d.volumes[l.Volume]; v == nil || !v.status.Report.Offered {
+		err = errNotOffered
+	} else if l.Measure {
+		grant.UsedBytes, err = v.measure()
+	} else if err = v.acquire(l); err == nil {
+		grant.Path = v.dataPath(servingMount)
+	}
+	if err != nil {
+		grant.Error = err.Error()
+	}
+	return grant
+}
+
+// measure returns the used space if the volume is offered. The mutex keeps the volume mounted meanwhile.
+func (v *volume) measure() (int64, error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if !v.state.Offered {
+		return 0, errNotOffered
+	}
+	return storage.UsedBytes(v.mountPoint(servingMount))
 }
 
 // acquire grants a lease if the volume is offered.

@@ -46,7 +46,7 @@ type machine struct {
 
 	mu      sync.Mutex
 	kernel  kernel
-	changed func()
+	changed func(volume string)
 	ran     []string
 	args    string // of the last command
 	// before is called before a command takes effect. An error makes it fail.
@@ -65,7 +65,7 @@ type kernel struct {
 }
 
 func newMachine(t *testing.T) *machine {
-	m := &machine{t: t, changed: func() {}}
+	m := &machine{t: t, changed: func(string) {}}
 	m.host = host.Host{Root: t.TempDir(), Exec: m.exec}
 	for _, path := range []string{drbd.Helper, "/sbin/drbdmeta", "/lib/drbd/drbdsetup-84", "/sbin/mkfs.ext4", "/sbin/resize2fs"} {
 		m.write(path, "")
@@ -128,7 +128,7 @@ func (m *machine) happen(change func(*kernel)) {
 	m.show()
 	changed := m.changed
 	m.mu.Unlock()
-	changed()
+	changed("v")
 	synctest.Wait()
 }
 
@@ -210,7 +210,7 @@ func (m *machine) config() Config {
 	return Config{
 		DataDir: m.host.Path("/data"), VolumeGroup: "vg", ResyncRate: 100, CompareInterval: compareInterval,
 		Logger: slog.New(slog.NewTextHandler(m.t.Output(), nil)),
-		host:   m.host, subscribe: func(changed func()) (io.Closer, error) {
+		host:   m.host, subscribe: func(changed func(volume string)) (io.Closer, error) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			m.changed = changed

@@ -28,6 +28,8 @@ const (
 type maintenance struct {
 	// pace is the last pace that was set for the device's present activity. It is zero for restingPace.
 	pace drbd.Pace
+	// sharing means that the device had a share of the node's limits at the last observation.
+	sharing bool
 	// maintenancePause delays the next command after a failed one.
 	maintenancePause backoff
 }
@@ -63,6 +65,14 @@ func (v *volume) wantedPace(o *observation) (pace drbd.Pace) {
 	case drbd.Idle, drbd.Sending:
 	}
 	return pace
+}
+
+// noteSharing wakes the other volumes if their shares have changed because of this one.
+func (v *volume) noteSharing(o *observation) {
+	if sharing := v.wantedPace(o) != (drbd.Pace{}); sharing != v.sharing {
+		v.sharing = sharing
+		v.daemon.wake(drbd.AnyVolume)
+	}
 }
 
 // maintain does the next step that is due, and reports whether there was one. The caller has nothing

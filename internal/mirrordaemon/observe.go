@@ -26,10 +26,9 @@ type observation struct {
 	repair string
 
 	// fault is the reason for Faulty.
-	fault       error
-	resyncBytes int64
-	users       []string
-	importPath  string
+	fault      error
+	users      []string
+	importPath string
 }
 
 // observe returns the state of the volume without any disk I/O. It reads the stored record before
@@ -63,6 +62,7 @@ func (v *volume) observe(leaving bool) (observation, error) {
 	_, err := os.Stat(v.runPath(permitFile))
 	o.Permit = !errors.Is(err, fs.ErrNotExist)
 	v.noteChanges(&o)
+	v.noteSharing(&o)
 	return o, nil
 }
 
@@ -87,7 +87,6 @@ func (v *volume) observeDRBD(o *observation) error {
 		v.note(func(s *runState) { s.Damaged = o.Copy })
 	}
 	o.device, o.sharers = s, v.daemon.countActive(states, s.Activity)
-	o.resyncBytes = v.throttleProgress(s.ResyncBytes())
 	if o.DeviceSize, err = o.resource.Size(); err != nil || !o.Primary {
 		return err
 	}
@@ -121,14 +120,6 @@ func (v *volume) forgetResource(minor int) {
 	})
 	v.daemon.module.Forget(minor)
 	v.killed, v.dialing, v.unreadable = false, false, nil
-}
-
-// throttleProgress returns the progress of a resync, but changes it at most once a second.
-func (v *volume) throttleProgress(bytes int64) int64 {
-	if bytes == 0 || time.Since(v.progressAt) >= time.Second {
-		v.progress, v.progressAt = bytes, time.Now()
-	}
-	return v.progress
 }
 
 // helpersRun reports whether a fence-peer helper may still run. DRBD starts one only when a primary

@@ -51,9 +51,6 @@ type retries struct {
 
 	// waitingSince is when the goroutine began to poll. See lookSoon.
 	waitingSince time.Time
-	// progress is the reported progress of a resync, and progressAt its time.
-	progress   int64
-	progressAt time.Time
 }
 
 // failure is an action that has failed.

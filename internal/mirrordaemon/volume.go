@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"reflect"
 	"sync"
 	"time"
 
@@ -184,7 +185,7 @@ func (v *volume) decide(o *observation) (reconcile.Action, error) {
 func (v *volume) publish(o *observation) {
 	status := link.Status{
 		Volume: v.id, Name: cmp.Or(v.wanted.Name, o.Saved.Name), Port: o.Saved.Port, Report: o.Report,
-		ResyncBytes: o.resyncBytes, Users: o.users, ImportPath: o.importPath,
+		ResyncBytes: o.device.ResyncBytes(), Users: o.users, ImportPath: o.importPath,
 		FileSystemErrors: o.Mounted && o.resource.FileSystemErrors(), DifferentBytes: o.differentBytes(), Repair: o.state.Repair,
 	}
 	if o.Saved.Compared != 0 {
@@ -198,8 +199,15 @@ func (v *volume) publish(o *observation) {
 	}
 	v.daemon.mu.Lock()
 	defer v.daemon.mu.Unlock()
-	v.status = status
-	v.daemon.agent.notify()
+	progressed := v.status.ResyncBytes != status.ResyncBytes
+	v.status.ResyncBytes = status.ResyncBytes
+	if !reflect.DeepEqual(v.status, status) {
+		v.status = status
+		v.daemon.agent.notify()
+	} else if progressed {
+		// Each message contains all volumes. So their progress waits for the same full second.
+		time.AfterFunc(time.Second-time.Duration(time.Now().Nanosecond()), v.daemon.agent.notify)
+	}
 }
 
 // markFaulty reports that the volume cannot be observed. Any goroutine may call it.

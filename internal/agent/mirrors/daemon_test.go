@@ -57,6 +57,7 @@ type node struct {
 	leaving, stopping bool // in the present connection
 	guarded           map[uint16]netip.Addr
 	containers        []string
+	usedBytes         int64 // 0 plays a daemon that ignores Lease.Measure
 }
 
 // newNode returns a node on which v1 is mounted and offered, and starts its client.
@@ -152,6 +153,8 @@ func (n *node) serve(socket net.Conn) {
 				n.assigned = append(n.assigned, *r.Assign)
 			case r.Acquire != nil && !n.status.Report.Offered:
 				_ = conn.Send(link.Event{Grant: &link.Grant{Volume: "v1", User: r.Acquire.User, Error: "not offered"}})
+			case r.Acquire != nil && r.Acquire.Measure && n.usedBytes > 0:
+				_ = conn.Send(link.Event{Grant: &link.Grant{Volume: "v1", User: r.Acquire.User, UsedBytes: n.usedBytes}})
 			case r.Acquire != nil:
 				n.status.Users = slices.Compact(append(n.status.Users, r.Acquire.User))
 				_ = conn.Send(link.Event{Grant: &link.Grant{Volume: "v1", User: r.Acquire.User, Path: n.data}})

@@ -12,6 +12,7 @@ import (
 	"github.com/cuemby/warren/internal/agent/volumes/helperproc"
 	"github.com/cuemby/warren/internal/agent/volumes/transfer"
 	"github.com/cuemby/warren/internal/agent/workload"
+	"github.com/cuemby/warren/internal/model/mirror/link"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -108,10 +109,12 @@ func (c *Client) Stage(ctx context.Context, s volumes.Staging, step volumes.Stag
 func (c *Client) Sizes(ctx context.Context, ids []string) (sizes []*warrenv1.VolumeSize) {
 	for _, id := range ids {
 		user, release := c.newHelper()
-		if dir, err := c.Acquire(ctx, id, user, ""); err == nil {
-			if used, err := (volumes.OwnDisk{Data: dir}).UsedBytes(); err == nil {
-				sizes = append(sizes, &warrenv1.VolumeSize{VolumeId: id, SizeBytes: used})
-			}
+		grant, err := c.request(ctx, link.Lease{Volume: id, User: user, Measure: true})
+		if grant.Path != "" { // from an older daemon
+			grant.UsedBytes, err = volumes.OwnDisk{Data: grant.Path}.UsedBytes()
+		}
+		if err == nil {
+			sizes = append(sizes, &warrenv1.VolumeSize{VolumeId: id, SizeBytes: grant.UsedBytes})
 		}
 		release()
 	}

@@ -252,3 +252,15 @@ func TestImportFailsIfDaemonFormatsAgain(t *testing.T) {
 		}
 	})
 }
+
+func TestSizesWithOldAndNewDaemon(t *testing.T) {
+	t.Parallel()
+	n := newNode(t)
+	if sizes := n.Sizes(t.Context(), []string{"v1"}); len(sizes) != 1 || sizes[0].GetSizeBytes() == 0 {
+		t.Errorf("old daemon: got %v", sizes)
+	}
+	n.change(func() { n.usedBytes = 7 })
+	if sizes := n.Sizes(t.Context(), []string{"v1"}); len(sizes) != 1 || sizes[0].GetSizeBytes() != 7 {
+		t.Errorf("new daemon: got %v", sizes)
+	}
+}

@@ -92,24 +92,30 @@ func (c *Client) isWithdrawn(id string) bool {
 // mounted until Release is called for the user, or until it has killed the processes in the control
 // group. Acquire may be repeated. Its errors are transient.
 func (c *Client) Acquire(ctx context.Context, id, user, cgroup string) (dir string, err error) {
+	grant, err := c.request(ctx, link.Lease{Volume: id, User: user, Cgroup: cgroup})
+	return grant.Path, err
+}
+
+// request implements Acquire, and returns the daemon's whole answer.
+func (c *Client) request(ctx context.Context, l link.Lease) (grant link.Grant, err error) {
 	c.releasing.Lock()
 	c.mu.Lock()
-	conn, why := c.conn, c.obstacle(id)
-	if why == "" && !slices.Contains(c.leases[user], id) {
-		c.leases[user] = append(c.leases[user], id)
+	conn, why := c.conn, c.obstacle(l.Volume)
+	if why == "" && !slices.Contains(c.leases[l.User], l.Volume) {
+		c.leases[l.User] = append(c.leases[l.User], l.Volume)
 	}
 	c.mu.Unlock()
 	c.releasing.Unlock()
 	if why == "" {
-		grant, err := conn.acquire(ctx, link.Lease{Volume: id, User: user, Cgroup: cgroup})
-		if dir, why = grant.Path, grant.Error; err != nil {
+		grant, err = conn.acquire(ctx, l)
+		if why = grant.Error; err != nil {
 			why = err.Error()
 		}
 	}
-	if why != "" || dir == "" {
-		return "", workload.Transient(fmt.Errorf("the mirrored volume is not available: %s", why))
+	if why != "" || grant.Path == "" && !l.Measure {
+		return link.Grant{}, workload.Transient(fmt.Errorf("the mirrored volume is not available: %s", why))
 	}
-	return dir, nil
+	return grant, nil
 }
 
 // acquire requests a lease, and waits for the answer.

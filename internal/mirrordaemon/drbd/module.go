@@ -28,9 +28,9 @@ type Module struct {
 	// RunDir is the folder in which the helper looks for its files.
 	RunDir string
 	// Subscribe is this package's function Subscribe. Tests replace it.
-	Subscribe func(changed func()) (io.Closer, error)
-	// Changed is called when the state of a resource may have changed.
-	Changed func()
+	Subscribe func(changed func(volume string)) (io.Closer, error)
+	// Changed is called when the state of a volume's resource may have changed.
+	Changed func(volume string)
 	// AllowUntested lets existing copies run on a DRBD 9 that emulates the interface of version 8.4.
 	AllowUntested bool
 
@@ -128,7 +128,7 @@ func (m *Module) subscribe() error {
 		m.subscription.Close()
 	}
 	m.subscription = next
-	m.Changed()
+	m.Changed(AnyVolume)
 	return nil
 }
 

@@ -36,7 +36,9 @@ type Resource struct {
 type Endpoints struct{ Local, Remote netip.AddrPort }
 
 // Name returns the name of the resource. The fence-peer helper depends on the format of this name.
-func (r Resource) Name() string { return "warren-" + r.Volume }
+func (r Resource) Name() string { return namePrefix + r.Volume }
+
+const namePrefix = "warren-"
 
 // Device returns the path of the block device.
 func (r Resource) Device() string { return r.Host.Path("/dev", "drbd"+r.minor()) }

@@ -13,6 +13,13 @@ func UsedPercent(mountPoint string) uint32 {
 	return max(percent(s.Blocks-s.Bfree, s.Bavail), percent(s.Files-s.Ffree, s.Ffree))
 }
 
+// UsedBytes returns the used space of a file system. Like UsedPercent, it does not block.
+func UsedBytes(mountPoint string) (int64, error) {
+	var s unix.Statfs_t
+	err := unix.Statfs(mountPoint, &s)
+	return int64(s.Blocks-s.Bfree) * s.Bsize, err
+}
+
 // percent rounds up, as df does.
 func percent(used, available uint64) uint32 {
 	total := max(1, used+available)

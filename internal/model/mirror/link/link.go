@@ -79,6 +79,9 @@ type Lease struct {
 	// yet. It is empty for the agent's helper processes, which the daemon finds by their open
 	// files.
 	Cgroup string `json:",omitempty"`
+	// Measure asks for Grant.UsedBytes instead of a lease, whose start and end each cause a State
+	// message. Daemons before version 0.5.0 ignore this field, and grant the lease.
+	Measure bool `json:",omitempty"`
 }
 
 // Imported reports the result of copying a plain volume to Status.ImportPath. The agent must have
@@ -131,7 +134,7 @@ type Status struct {
 	Report mirror.Report
 	// Error says why the last action has failed.
 	Error string `json:",omitempty"`
-	// ResyncBytes is how much a resync must still copy. It changes at most once a second.
+	// ResyncBytes is how much a resync must still copy. Its changes are sent once a second.
 	ResyncBytes int64 `json:",omitempty"`
 	// UsedPercent is how full the mounted file system is, or 0 if this is unknown.
 	UsedPercent uint32 `json:",omitempty"`
@@ -171,4 +174,6 @@ type Grant struct {
 	Path string `json:",omitempty"`
 	// Error says why the lease was refused.
 	Error string `json:",omitempty"`
+	// UsedBytes is the used space of the file system. It replaces Path in the answer to Lease.Measure.
+	UsedBytes int64 `json:",omitempty"`
 }
