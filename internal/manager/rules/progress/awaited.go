@@ -19,7 +19,7 @@ const completed = warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED
 // RunsToEnd reports whether the programs of a service that is no job are meant to end, like those of a
 // migration: the restart policy lets them end, and another service waits for this.
 func RunsToEnd(s state.Snapshot, service *warrenv1.Service) bool {
-	return !specs.IsJob(service.GetSpec()) && stopping.ModeOf(s, service).Kind == stopping.Migration
+	return !specs.IsJob(service.GetSpec()) && stopping.MayComplete(service) && stopping.ModeOf(s, service).Kind == stopping.Migration
 }
 
 // Awaited returns the services in depends_on for which the new revision of a service waits: those that
