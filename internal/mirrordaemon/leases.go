@@ -39,12 +39,16 @@ func (d *daemon) grant(l link.Lease) *link.Grant {
 	return grant
 }
 
-// measure returns the used space if the volume is offered. The mutex keeps the volume mounted meanwhile.
+// measure returns the used space if the volume is offered. The mutex keeps the volume mounted
+// meanwhile. The caller holds daemon.mu.
 func (v *volume) measure() (int64, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if !v.state.Offered {
 		return 0, errNotOffered
+	}
+	if storage.UsedPercent(v.mountPoint(servingMount)) != v.status.UsedPercent {
+		v.wake.send() // users see both figures side by side
 	}
 	return storage.UsedBytes(v.mountPoint(servingMount))
 }
