@@ -110,6 +110,16 @@ func TestStartedJobNeedsNoConnections(t *testing.T) {
 	}
 }
 
+func TestCompletedTaskOfMigrationIsNoProblem(t *testing.T) {
+	migrate, web := statetest.Replicated("migrate", 1), statetest.Replicated("web", 1)
+	migrate.Spec.Task.Restart = &warrenv1.RestartPolicy{Condition: warrenv1.RestartCondition_RESTART_CONDITION_NONE}
+	web.Spec.DependsOn = []*warrenv1.Dependency{{Service: "migrate", Condition: warrenv1.DependencyCondition_DEPENDENCY_CONDITION_COMPLETED}}
+	j := judge(t, migrate, web, statetest.Task("a", "migrate", 1, "n1", statetest.In(warrenv1.TaskState_TASK_STATE_COMPLETE)))
+	if got := j.ExplainTask(j.Task("a")).GetCauses(); len(got) > 0 {
+		t.Errorf("got %v", got)
+	}
+}
+
 func TestCopyOfMachineThatJoinedAgain(t *testing.T) {
 	volume := &warrenv1.Volume{Meta: &warrenv1.Meta{Id: "v"}, Spec: &warrenv1.VolumeSpec{Name: "data"}}
 	on := func(node, data string, slots ...string) *warrenv1.VolumeCopy {

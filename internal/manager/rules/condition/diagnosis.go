@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cuemby/warren/internal/manager/rules/progress"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/manager/rules/stopping"
 	"github.com/cuemby/warren/internal/model/lifecycle"
@@ -256,7 +257,7 @@ func (s Judge) endedCause(t *warrenv1.Task) (c cause, wrong bool) {
 	case warrenv1.TaskState_TASK_STATE_FAILED:
 		return s.exitedCause(t), true
 	case warrenv1.TaskState_TASK_STATE_COMPLETE:
-		if specs.IsJob(s.Service(t.GetServiceId()).GetSpec()) {
+		if service := s.Service(t.GetServiceId()); specs.IsJob(service.GetSpec()) || progress.RunsToEnd(s.Snapshot, service) {
 			return c, false
 		}
 		c.rank, c.key, c.message = programExit, "complete", "its program ends by itself with exit code 0"

@@ -45,10 +45,13 @@ func wantedOf(service *warrenv1.Service, p *warrenv1.ServiceProgress) string {
 // tasks of a replicated service, and `task` names one task of a global service.
 func wantedTasks(service *warrenv1.Service, p *warrenv1.ServiceProgress, replica, task string) string {
 	n, image := int(p.GetDesired()), texts.ShortDigests(service.GetSpec().GetTask().GetContainer().GetImage())
-	if specs.IsGlobal(service.GetSpec()) {
-		return fmt.Sprintf("%s of %s on each node that fits (%s)", task, image, texts.Plural(n, "node"))
+	switch {
+	case !specs.IsGlobal(service.GetSpec()):
+		return texts.Plural(n, replica) + " of " + image
+	case n == 0 && specs.JobEnded(service): // a stopped job no longer counts its nodes
+		return fmt.Sprintf("%s of %s on each node that fits", task, image)
 	}
-	return texts.Plural(n, replica) + " of " + image
+	return fmt.Sprintf("%s of %s on each node that fits (%s)", task, image, texts.Plural(n, "node"))
 }
 
 func actualOf(service *warrenv1.Service, p *warrenv1.ServiceProgress) string {
