@@ -48,7 +48,7 @@ func (v *volume) measure() (int64, error) {
 		return 0, errNotOffered
 	}
 	if storage.UsedPercent(v.mountPoint(servingMount)) != v.status.UsedPercent {
-		v.wake.send() // users see both figures side by side
+		v.wake.send() // for the next list of volumes, which shows both figures
 	}
 	return storage.UsedBytes(v.mountPoint(servingMount))
 }

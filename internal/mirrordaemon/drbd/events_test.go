@@ -27,7 +27,7 @@ func TestVolumeOfEvent(t *testing.T) {
 	if got := volumeOf(event); got != "abcd" {
 		t.Errorf("got %q", got)
 	}
-	for length := range len(event) {
+	for length := range event {
 		if got := volumeOf(event[:length]); got != AnyVolume {
 			t.Errorf("the first %d bytes: got %q", length, got)
 		}

@@ -111,6 +111,7 @@ type VolumeLs struct {
 func (VolumeLs) Help() string {
 	return "A + after a size means that not all files have been counted, for example because a node does not answer. " +
 		"A ? means that a mirrored volume is frozen or not mounted, or that its node does not answer. " +
+		"Its percentage is the one that df shows, and can be ten seconds old. " +
 		"The first node of a mirrored volume is the one on which its tasks run.\n\n" +
 		"Example:\n\n    warrenctl volume ls --filter dangling=true"
 }
