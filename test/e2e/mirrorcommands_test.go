@@ -136,6 +136,11 @@ func (p *pair) checkPause(s *story, args []string) error {
 	}
 	longest := p.db.LongestPause(p.written)
 	p.cluster.Logf("%d rows in %v, and the longest pause was %v", len(rows), time.Since(p.written), longest)
+	for _, row := range rows {
+		if took := row.Confirmed.Sub(row.Sent); took > limit/4 {
+			p.cluster.Logf("the row of %s took %v", row.Sent.Format(time.TimeOnly), took)
+		}
+	}
 	if longest > limit {
 		return fmt.Errorf("the database has paused for %v", longest)
 	}
