@@ -3,8 +3,10 @@ package runtime
 import (
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
 	"strings"
+	"sync"
 
 	"github.com/cuemby/warren/internal/agent/workload"
 )
@@ -25,9 +27,9 @@ func (r *Runtime) Info(ctx context.Context) (workload.Engine, error) {
 		return workload.Engine{}, fmt.Errorf("read the version and the settings of containerd: %w", err)
 	}
 	if r.options.Crun {
-		info.CrunVersion = versionOf(ctx, "crun")
+		info.CrunVersion = r.ociVersion.of(ctx, "crun")
 	} else {
-		info.RuncVersion = versionOf(ctx, "runc")
+		info.RuncVersion = r.ociVersion.of(ctx, "runc")
 	}
 	return info, nil
 }
@@ -38,12 +40,31 @@ func (r *Runtime) Ping(ctx context.Context) error {
 	return err
 }
 
-// versionOf returns the version that runc or crun prints, because no API has it.
-func versionOf(ctx context.Context, program string) string {
-	output, err := exec.CommandContext(ctx, program, "--version").Output()
+// ociVersion remembers the version that runc or crun prints, because no API has it. Each new session
+// waits for this version, and starting a program on a busy machine can take seconds.
+type ociVersion struct {
+	mu   sync.Mutex
+	file os.FileInfo
+	text string
+}
+
+// of returns the program's version, or "". It runs the program only if its file has changed.
+func (v *ociVersion) of(ctx context.Context, program string) string {
+	command := exec.CommandContext(ctx, program, "--version")
+	file, err := os.Stat(command.Path)
+	if err != nil {
+		return ""
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if os.SameFile(file, v.file) && file.ModTime().Equal(v.file.ModTime()) {
+		return v.text
+	}
+	output, err := command.Output()
 	if err != nil {
 		return ""
 	}
 	first, _, _ := strings.Cut(string(output), "\n")
-	return strings.TrimSpace(strings.TrimPrefix(first, program+" version "))
+	v.file, v.text = file, strings.TrimSpace(strings.TrimPrefix(first, program+" version "))
+	return v.text
 }

@@ -75,7 +75,8 @@ type Runtime struct {
 	shim     containers.RuntimeInfo
 	appArmor *appArmor
 
-	pauses pauses
+	pauses     pauses
+	ociVersion ociVersion
 
 	choosing sync.Mutex
 	claimed  map[string][]string // devices by the id of the container that is being created
