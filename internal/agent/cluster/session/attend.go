@@ -266,6 +266,8 @@ func (s *session) transmit(ctx context.Context, received <-chan error) (*session
 	if s.Images != nil {
 		held = s.Images.HeldChanged()
 	}
+	// Collecting facts waits for containerd and the disk, and must not delay heartbeats.
+	factsChanged, collected := s.Facts.Changed(), make(chan *warrenv1.NodeFacts, 1)
 	var opening chan *session // receives the new session, or nil if that failed; nil while none is being opened
 	ended := func(err error) (*session, error) {
 		if opening == nil {
@@ -321,8 +323,11 @@ func (s *session) transmit(ctx context.Context, received <-chan error) (*session
 			err = s.sendEndpointsVersion()
 		case <-s.Network.WatchedChanged():
 			err = cmp.Or(s.sendWatched(), s.checkManager())
-		case <-s.Facts.Changed():
-			facts := s.Facts.Collect(ctx)
+		case <-factsChanged:
+			factsChanged = nil // one collection at a time
+			s.streams.Go(func() { collected <- s.Facts.Collect(ctx) })
+		case facts := <-collected:
+			factsChanged = s.Facts.Changed()
 			if equalFacts(facts, s.facts) {
 				continue
 			}

@@ -35,6 +35,8 @@ type fakeAgent struct {
 	directories chan *warrenv1.Directory
 	addrs       []string
 
+	collecting sync.Mutex // blocks Collect
+
 	mu      sync.Mutex
 	problem error // the problem that the session has reported last
 	reports []*warrenv1.TaskReport
@@ -157,6 +159,8 @@ func (a *fakeAgent) wake() {
 }
 
 func (a *fakeAgent) Collect(context.Context) *warrenv1.NodeFacts {
+	a.collecting.Lock()
+	defer a.collecting.Unlock()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return &warrenv1.NodeFacts{Hostname: "host", OsName: a.label}
@@ -567,6 +571,19 @@ func TestManagerSetsHeartbeatInterval(t *testing.T) {
 	}
 }
 
+func TestSlowFactsDoNotDelayHeartbeats(t *testing.T) {
+	a := newFakeAgent(t)
+	m := a.manager(t, &fakeManager{interval: 10 * time.Millisecond})
+	attend(t, a, m.addr)
+	s := next(t, m.sessions, "session")
+	a.collecting.Lock()
+	defer a.collecting.Unlock()
+	a.changed <- struct{}{}
+	for range len(s.beats) + 20 {
+		next(t, s.beats, "heartbeat")
+	}
+}
+
 func TestAgentReconnectsIfManagerSilent(t *testing.T) {
 	a := newFakeAgent(t)
 	m := a.manager(t, &fakeManager{interval: 10 * time.Millisecond, mute: true})
@@ -607,7 +624,9 @@ func TestOnlyChangedMachineFactsAreSent(t *testing.T) {
 	m := a.manager(t, &fakeManager{interval: time.Hour})
 	attend(t, a, m.addr)
 	s := next(t, m.sessions, "session")
-	a.changed <- struct{}{}
+	for range 3 { // the third has room in the channel only after the first has been handled
+		a.changed <- struct{}{}
+	}
 	a.report("a") // if the session had sent the facts, they would arrive before this report
 	if first := next(t, s.heard, "message"); first.GetFacts() != nil {
 		t.Errorf("got unchanged facts: %v", first)
