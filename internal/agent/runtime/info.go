@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/cuemby/warren/internal/agent/workload"
 )
@@ -51,6 +52,7 @@ type ociVersion struct {
 // of returns the program's version, or "". It runs the program only if its file has changed.
 func (v *ociVersion) of(ctx context.Context, program string) string {
 	command := exec.CommandContext(ctx, program, "--version")
+	command.WaitDelay = time.Second // the child of a killed script can keep the output open
 	file, err := os.Stat(command.Path)
 	if err != nil {
 		return ""

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 )
 
 func TestVersionIsReadOnceForEachFile(t *testing.T) {
@@ -24,5 +25,19 @@ func TestVersionIsReadOnceForEachFile(t *testing.T) {
 			t.Errorf("got %q and %q after %q", first, second, last)
 		}
 		last = first
+	}
+}
+
+func TestVersionDoesNotWaitForChildOfScript(t *testing.T) {
+	program := filepath.Join(t.TempDir(), "runc")
+	// The child ends when its output is closed, or after a minute.
+	const script = "#!/bin/sh\nfor i in $(seq 60); do echo || exit; sleep 1; done &\n"
+	if err := os.WriteFile(program, []byte(script), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	began := time.Now()
+	new(ociVersion).of(t.Context(), program)
+	if took := time.Since(began); took > 30*time.Second {
+		t.Errorf("took %v", took)
 	}
 }
