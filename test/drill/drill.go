@@ -272,6 +272,7 @@ func (d *drill) conclude(ctx context.Context, failure error) error {
 		return nil
 	}
 	for _, m := range d.lab.Machines() {
+		d.saveConnections(ctx, m)
 		d.saveJournal(ctx, m)
 	}
 	if d.desk != nil {
@@ -285,6 +286,17 @@ func (d *drill) conclude(ctx context.Context, failure error) error {
 	fmt.Printf("\nThe timeline and the logs are in %s. To repeat the actions:\n\n    make drill SEED=%d MINUTES=%g ACTIONS=%s\n\n",
 		d.folder, d.seed, d.length.Minutes(), d.only)
 	return errors.Join(failure, fmt.Errorf("seed %d has failed, with %d violations", d.seed, len(found)))
+}
+
+// saveConnections saves a machine's TCP connections. It then aborts warren-ingress, which has no other
+// way to show its goroutines. They appear in the journal.
+func (d *drill) saveConnections(ctx context.Context, m *machine.Machine) {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	const script = "ss -tnpo; systemctl kill --signal QUIT warren-ingress; systemctl stop warren-ingress; journalctl --sync"
+	if connections, err := m.Run(ctx, "sh", "-c", script); err == nil {
+		d.save(m.Name()+".connections", connections)
+	}
 }
 
 // saveJournal saves the journal of a machine's current boot, unless the machine is off.
