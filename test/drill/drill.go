@@ -221,6 +221,9 @@ func (d *drill) measureAgain(ctx context.Context) error {
 	if err := d.arrange(ctx); err != nil {
 		return err
 	}
+	if err := d.expireConnections(ctx); err != nil {
+		return err
+	}
 	for end := d.now() + settleTime; ; pause(ctx, every) {
 		after, err := d.measure(ctx, "after")
 		if err != nil {
@@ -235,6 +238,18 @@ func (d *drill) measureAgain(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// expireConnections makes the kernels of former holders abort their connections on the floating address.
+// No packet reaches these connections, so they would last until TCP's timeout, about 15 minutes. The
+// daemons must still close their files, and end their goroutines.
+func (d *drill) expireConnections(ctx context.Context) error {
+	for _, name := range filter(nodes, func(name string) bool { return name != worker }) {
+		if _, err := d.lab.Machine(name).Run(ctx, "ss", "--tcp", "--kill", "src", floatingAddress); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (d *drill) readBack(ctx context.Context) error {
