@@ -223,7 +223,7 @@ func (d *daemon) retire(v *volume) bool {
 	return true
 }
 
-// wake makes one volume observe its state, or all volumes for drbd.AnyVolume.
+// wake makes one volume observe its state. If the id is drbd.AnyVolume, it wakes all volumes.
 func (d *daemon) wake(id string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -39,8 +39,8 @@ func (d *daemon) grant(l link.Lease) *link.Grant {
 	return grant
 }
 
-// measure returns the used space if the volume is offered. The mutex keeps the volume mounted
-// meanwhile. The caller holds daemon.mu.
+// measure returns the used space if the volume is offered. It locks v.mu, so that the volume
+// stays mounted. The caller holds daemon.mu.
 func (v *volume) measure() (int64, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -48,7 +48,7 @@ func (v *volume) measure() (int64, error) {
 		return 0, errNotOffered
 	}
 	if storage.UsedPercent(v.mountPoint(servingMount)) != v.status.UsedPercent {
-		v.wake.send() // for the next list of volumes, which shows both figures
+		v.wake.send() // so that the next `volume ls` shows the new percentage
 	}
 	return storage.UsedBytes(v.mountPoint(servingMount))
 }

@@ -67,7 +67,8 @@ func (v *volume) wantedPace(o *observation) (pace drbd.Pace) {
 	return pace
 }
 
-// noteSharing wakes the other volumes if their shares have changed because of this one.
+// noteSharing wakes all volumes when this one starts or stops using the node's resync rate.
+// They must then divide the rate again.
 func (v *volume) noteSharing(o *observation) {
 	if sharing := v.wantedPace(o) != (drbd.Pace{}); sharing != v.sharing {
 		v.sharing = sharing

@@ -205,7 +205,8 @@ func (v *volume) publish(o *observation) {
 		v.status = status
 		v.daemon.agent.notify()
 	} else if progressed {
-		// Each message contains all volumes. So their progress waits for the same full second.
+		// Each message contains all volumes. Wait until the next second begins, so that one
+		// message reports the progress of all of them.
 		time.AfterFunc(time.Second-time.Duration(time.Now().Nanosecond()), v.daemon.agent.notify)
 	}
 }

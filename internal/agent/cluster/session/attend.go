@@ -266,7 +266,7 @@ func (s *session) transmit(ctx context.Context, received <-chan error) (*session
 	if s.Images != nil {
 		held = s.Images.HeldChanged()
 	}
-	// Collecting facts waits for containerd and the disk, and must not delay heartbeats.
+	// Facts are collected in the background, so that a slow containerd cannot delay heartbeats.
 	factsChanged, collected := s.Facts.Changed(), make(chan *warrenv1.NodeFacts, 1)
 	var opening chan *session // receives the new session, or nil if that failed; nil while none is being opened
 	ended := func(err error) (*session, error) {
