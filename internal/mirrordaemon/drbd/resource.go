@@ -67,21 +67,10 @@ func (r Resource) create(ctx context.Context) (minor int, err error) {
 	return 0, fmt.Errorf("this machine has %d mirrored volumes, which is the limit", minors)
 }
 
-// CreateMetadata writes new metadata to a block device. If the device contains only zeros, the
-// bitmap need not be written.
-func CreateMetadata(ctx context.Context, h host.Host, device string, zeros bool) error {
-	args := []string{"--force", "-", "v08", device, "flex-external", "create-md"}
-	// Older versions of drbd-utils lack this option.
-	if zeros && h.Run(ctx, "drbdmeta", append(args, "--initialize-bitmap=skip")...) == nil {
-		return nil
-	}
-	return h.Run(ctx, "drbdmeta", args...)
-}
-
 // Attach gives the device its disk. While tasks use the volume, the device sends the blocks of a resync
 // at no more than `busyRate` bytes a second.
 func (r Resource) Attach(ctx context.Context, data, metadata string, pace Pace, busyRate int64) error {
-	if err := r.Host.Run(ctx, "drbdmeta", "-", "v08", metadata, "flex-external", "apply-al"); err != nil {
+	if err := markDoubtfulBlocks(ctx, r.Host, metadata); err != nil {
 		return err
 	}
 	args := []string{

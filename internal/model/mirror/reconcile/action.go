@@ -36,7 +36,8 @@ const (
 	// Up first resets Report.Marked, and then runs new-resource, new-minor, apply-al and attach.
 	// The resource needs --on-no-data-accessible=suspend-io: otherwise a writer whose disk has
 	// failed does not freeze when it loses its peer, and confirms a write that only the failed disk
-	// has.
+	// has. Up marks all blocks of an Inconsistent copy for the next resync, because a power cut can
+	// erase blocks that the copy has already received.
 	Up Action = "up"
 	// Down runs down.
 	Down Action = "down"

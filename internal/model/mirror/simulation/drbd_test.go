@@ -118,6 +118,9 @@ func (r *replica) attach() {
 	f := r.files
 	r.resource = resource{disk: f.state}
 	f.crashed = f.crashed || f.primary
+	if f.state == mirror.Inconsistent && !r.world.code.continueResync {
+		f.dirty = allBlocks
+	}
 	if f.peerOutdated {
 		r.peerDisk = mirror.Outdated
 		if r.disk == mirror.Consistent {
@@ -440,6 +443,14 @@ func (r *replica) progressResync() {
 	}
 	r.persist()
 	target.persist()
+}
+
+// loseResyncedBlocks models a power cut of the target of a resync. Both bitmaps count the blocks as
+// copied, but they were only in a cache (e_end_resync_block).
+func (r *replica) loseResyncedBlocks() {
+	if r.live() && r.partner.resync == copying {
+		r.files.dirty, r.partner.files.dirty = 0, r.partner.write
+	}
 }
 
 // startWrite writes a block to the local disk.

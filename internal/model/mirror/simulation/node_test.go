@@ -307,6 +307,7 @@ func (m *machine) powerOff(forget bool) {
 	for _, r := range m.replicas {
 		if forget && r.attached() {
 			r.files.data &^= r.write
+			r.loseResyncedBlocks()
 		}
 		r.memory, r.stored = memory{}, r.flushed
 	}

@@ -218,3 +218,9 @@ func TestWriterWithoutDiskMustFreeze(t *testing.T) {
 	c.failWithoutData = true
 	mustFail(t, c, lostWrite, "disk fails briefly", "link to the peers is cut", "connection is reset")
 }
+
+func TestResyncMustStartAgainAfterPowerCut(t *testing.T) {
+	c := product
+	c.continueResync = true
+	mustFail(t, c, lostWrite, "power cut", "reboot", "link to the peers is cut")
+}

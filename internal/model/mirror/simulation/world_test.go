@@ -22,6 +22,8 @@ type code struct {
 	failWithoutData bool
 	// skipFlush makes a power cut erase the records that a node has stored since the formatting.
 	skipFlush bool
+	// continueResync lets a reattached copy continue its interrupted resync.
+	continueResync bool
 }
 
 var product = code{decide: arbiter.Decide, next: reconcile.Next, recover: arbiter.Recover, token: mirror.Record.Token}
