@@ -481,6 +481,16 @@ func TestServicesThatRunTogetherFollowVolume(t *testing.T) {
 	}
 }
 
+func TestTaskServesWhileDrainWaitsForChoiceOfCopy(t *testing.T) {
+	s := newSite(t, statetest.Mirrored("data", "n3", "n2"), service("db", mounts("data")))
+	s.mirror("data", func(m *warrenv1.Mirror) { m.Status.CopiesDiffer = true })
+	s.node("n3", drains)
+	s.pass(time.Hour)
+	s.want("db.1 on n3", "db.1 waits for mirrored volume data, which switches to node n2")
+	s.mirror("data", func(m *warrenv1.Mirror) { m.Status.CopiesDiffer = false })
+	s.want("db.1 on n2")
+}
+
 func TestTakeoverDuringRollout(t *testing.T) {
 	s := newSite(t, statetest.Mirrored("data", "n3", "n2"), service("db", mounts("data")))
 	next := proto.CloneOf(s.at().Service("db"))

@@ -85,6 +85,10 @@ func switchMirrors(ctx context.Context, s *command.Session, leaving map[string]b
 		if moved[name] {
 			return fmt.Errorf("volume %s was moved away, but its writer is on node %s again: see `warrenctl why volume %[1]s`", name, members[0].GetHostname())
 		}
+		// The managers would take a move as the user's choice of the second copy.
+		if entries[at].GetMirror().GetMirror().GetStatus().GetCopiesDiffer() {
+			return fmt.Errorf("the two copies of volume %s differ: choose one first, as `warrenctl why volume %[1]s` explains", name)
+		}
 		moved[name] = true
 		if err := moveAnywhere(ctx, s, name, members[0].GetNodeId(), members[len(members)-1].GetNodeId(), leaving); err != nil {
 			return fmt.Errorf("move volume %s away from %s: %w", name, members[0].GetHostname(), err)

@@ -241,6 +241,19 @@ func TestMoveOfMirroredVolumeIsWithdrawnIfTargetFails(t *testing.T) {
 	}
 }
 
+func TestMoveDoesNotChooseCopyOfOtherVolume(t *testing.T) {
+	differ := func(m *warrenv1.Mirror) { m.Status.CopiesDiffer = true }
+	l := newMirrorLab(t, append(statetest.Mirrored("data", FirstNode, SecondNode), statetest.Mirrored("log", FirstNode, SecondNode, differ)...)...)
+	l.write(func(s state.Snapshot, t *state.Transaction) {
+		state.Update(t, s.Service("db"), func(db *warrenv1.Service) {
+			c := db.GetSpec().GetTask().GetContainer()
+			c.Mounts = append(c.Mounts, &warrenv1.Mount{Type: warrenv1.MountType_MOUNT_TYPE_VOLUME, Source: "log", Target: "/log"})
+		})
+	})
+	_, err := lastOf(l.MoveVolume(t.Context(), &warrenv1.MoveVolumeRequest{Name: "data", To: "n2"}))
+	Refused(t, err, connect.CodeFailedPrecondition, "volume log would move too, but its two copies differ")
+}
+
 // importing returns an agent that converts a volume. It calls `last` instead of ending the last pass.
 func importing(last func(AgentStream) error) func(*warrenv1.OpenStream, AgentStream) {
 	return func(_ *warrenv1.OpenStream, stream AgentStream) {

@@ -97,10 +97,24 @@ func (m *mirrorMove) check(s state.Snapshot, req *warrenv1.MoveVolumeRequest) (*
 	case mirror.GetMoveTo() != "" && mirror.GetMoveTo() != m.to:
 		return nil, refusal.NotPossible("volume %s is moving to %s: try again when that has finished", name, s.Hostname(mirror.GetMoveTo()))
 	}
+	if !mirror.GetStatus().GetCopiesDiffer() { // otherwise this move is the user's choice of a copy
+		if err := checkDecided(s, name, m.to); err != nil {
+			return nil, err
+		}
+	}
 	return mirror, cmp.Or(
 		m.hold.checkFree(s, c), checkReachable(s, c.GetNodeId()), m.hold.checkStoppable(s, c), checkWritable(node),
 		checkTarget(s, mirror, node), checkRoom(s, m.copies, node),
 	)
+}
+
+// checkDecided returns an error if the move of a volume would also switch one whose copies differ.
+func checkDecided(s state.Snapshot, name, to string) error {
+	if m := mirroring.BundleOf(s, name).Undecided(to); m != nil {
+		return refusal.NotPossible("volume %s would move too, but its two copies differ: choose one first, "+
+			"as `warrenctl why volume %[1]s` explains", m.GetVolumeName())
+	}
+	return nil
 }
 
 // checkTarget returns an error if a node cannot become the writer of a mirrored volume.
@@ -197,6 +211,9 @@ func (m *volumeMove) prepareMirrors(ctx context.Context) error {
 				names = append(names, mirror.GetVolumeName())
 				if err := checkTarget(s, mirror, s.Node(m.to)); err != nil {
 					return refusal.NotPossible("the tasks also need mirrored volume %s: %v", mirror.GetVolumeName(), err)
+				}
+				if err := checkDecided(s, mirror.GetVolumeName(), m.to); err != nil {
+					return err
 				}
 				if !mirrorwire.Volume(mirror).Member(m.to) {
 					state.Update(t, mirror, func(mirror *warrenv1.Mirror) { mirror.Replacement = m.to })

@@ -9,7 +9,7 @@ import (
 // These texts follow the name of a mirrored volume.
 const (
 	FileSystemErrors = "has errors in its file system, which may be read-only now"
-	CopiesDiffer     = "has different data in its two copies, so a disk has probably damaged one"
+	CopiesDiffer     = "has different data in its two copies, so a drain does not move it until you choose one"
 )
 
 // contentCauses returns the problems of a mirrored volume that a second current copy does not solve.

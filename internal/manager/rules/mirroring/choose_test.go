@@ -56,6 +56,8 @@ func user(constraint string, volumes ...string) []state.Object {
 	})}
 }
 
+func differ(m *warrenv1.Mirror) { m.Status.CopiesDiffer = true }
+
 func plainOn(name, node string) []state.Object {
 	return []state.Object{
 		&warrenv1.Volume{Meta: &warrenv1.Meta{Id: name}, Spec: &warrenv1.VolumeSpec{Name: name}},
@@ -159,6 +161,12 @@ func TestWishedNodes(t *testing.T) {
 		"move to third node":        {edit: func(m *warrenv1.Mirror) { m.MoveTo = "n4" }, replacement: "n4"},
 		"move to node that is down": {nodes: nodeEdits{"n2": nodeDown}, overdue: true, replacement: "n3",
 			edit: func(m *warrenv1.Mirror) { statetest.Degraded(m); m.MoveTo = "n2" }},
+		"different copies delay drain": {nodes: nodeEdits{"n1": nodeDrained}, edit: differ},
+		"user chooses different copy":  {edit: func(m *warrenv1.Mirror) { differ(m); m.MoveTo = "n2" }, moveTo: "n2"},
+		"other volume's copies differ": {edit: func(m *warrenv1.Mirror) { m.MoveTo = "n2" },
+			objects: append(statetest.Mirrored("log", "n1", "n2", differ), both...)},
+		"different copy follows takeover": {nodes: nodeEdits{"n1": nodeDrained}, edit: differ, moveTo: "n2",
+			objects: append(statetest.Mirrored("log", "n2", "n1"), both...)},
 		"chosen peer": {edit: func(m *warrenv1.Mirror) { m.Replacement = "n4" }, replacement: "n4"},
 		"other volume is not ready to switch": {nodes: nodeEdits{"n1": nodeDrained},
 			objects: append(statetest.Mirrored("log", "n1", "n2", statetest.Degraded), both...)},

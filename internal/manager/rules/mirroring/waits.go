@@ -82,10 +82,10 @@ func CanTakeOver(s state.Snapshot, m *warrenv1.Mirror) bool {
 }
 
 // Behind returns the node to which a mirrored volume should move, if the volumes of its tasks have no
-// current copies there yet. Otherwise it returns "".
+// current copies there yet, or copies that differ. Otherwise it returns "".
 func Behind(s state.Snapshot, m *warrenv1.Mirror) string {
 	b := BundleOf(s, m.GetVolumeName())
-	if to := b.Writer(); to != "" && to != writerOf(m) && b.current(to) < len(b.mirrors) {
+	if to := b.Writer(); to != "" && to != writerOf(m) && !b.canSwitch(to) {
 		return to
 	}
 	return ""

@@ -29,7 +29,7 @@ func Wishes(s state.Snapshot, m *warrenv1.Mirror, overdue bool) (moveTo, replace
 		return "", b.replacement(m, overdue)
 	case target != peerOf(m):
 		return "", target
-	case b.current(target) == len(b.mirrors) && !slices.ContainsFunc(b.mirrors, held):
+	case b.canSwitch(target) && !slices.ContainsFunc(b.mirrors, held):
 		return target, ""
 	}
 	// The tasks continue until all their volumes can switch, and no backup or restore works on the
