@@ -254,6 +254,23 @@ func TestMoveDoesNotChooseCopyOfOtherVolume(t *testing.T) {
 	Refused(t, err, connect.CodeFailedPrecondition, "volume log would move too, but its two copies differ")
 }
 
+// After a drain, the task has no node, but it still needs both volumes on one node.
+func TestPlainVolumeOfWaitingTaskMovesOnlyWhereMirrorCanFollow(t *testing.T) {
+	objects := append(volumeOn(FirstNode), statetest.Mirrored("log", FirstNode, SecondNode)...)
+	l := newMirrorLab(t, objects...)
+	l.write(func(s state.Snapshot, t *state.Transaction) {
+		state.Update(t, s.Revision("db", 1), func(r *warrenv1.Revision) {
+			c := r.GetTask().GetContainer()
+			c.Mounts = append(c.Mounts, &warrenv1.Mount{Type: warrenv1.MountType_MOUNT_TYPE_VOLUME, Source: "log", Target: "/log"})
+		})
+		state.Update(t, s.VolumeCopy("v1", FirstNode), func(c *warrenv1.VolumeCopy) { c.Slots = []string{"db.1"} })
+		state.Update(t, s.Node(thirdNode), func(n *warrenv1.Node) { n.Facts.Mirrors = nil })
+		t.Create(statetest.Task("t1", "db", 1, ""))
+	})
+	_, err := lastOf(l.MoveVolume(t.Context(), &warrenv1.MoveVolumeRequest{Name: "data", To: "n3"}))
+	Refused(t, err, connect.CodeFailedPrecondition, "the tasks also need mirrored volume log")
+}
+
 // importing returns an agent that converts a volume. It calls `last` instead of ending the last pass.
 func importing(last func(AgentStream) error) func(*warrenv1.OpenStream, AgentStream) {
 	return func(_ *warrenv1.OpenStream, stream AgentStream) {

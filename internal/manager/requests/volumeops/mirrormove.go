@@ -203,7 +203,7 @@ func (m *volumeMove) prepareMirrors(ctx context.Context) error {
 	var names []string
 	if _, err := m.service.Write.Do(ctx, func(s state.Snapshot, t *state.Transaction) error {
 		names = nil
-		for _, task := range movingTasks(s, m.copies) {
+		for _, task := range append(movingTasks(s, m.copies), m.waitingTasks(s)...) {
 			for _, mirror := range mirroring.Of(s, task) {
 				if slices.Contains(names, mirror.GetVolumeName()) {
 					continue

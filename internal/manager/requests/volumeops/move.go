@@ -372,10 +372,18 @@ func (m *volumeMove) switchNodes(ctx context.Context) error {
 	return err
 }
 
-// waitingSlots returns the names of the slots that need the moved copies now. Their tasks may not have run
-// before the move, for example because the old node is drained.
+// waitingSlots returns the names of the slots of waitingTasks.
 func (m *volumeMove) waitingSlots() (names []string) {
 	s := m.service.Store.Snapshot()
+	for _, t := range m.waitingTasks(s) {
+		names = append(names, requests.TaskName(s, t))
+	}
+	return names
+}
+
+// waitingTasks returns the tasks that need the moved copies now. They may not have run before the move,
+// for example because the old node is drained.
+func (m *volumeMove) waitingTasks(s state.Snapshot) (tasks []*warrenv1.Task) {
 	for _, c := range m.copies {
 		for _, name := range c.GetSlots() {
 			service, _, _ := strings.Cut(name, ".")
@@ -384,12 +392,12 @@ func (m *volumeMove) waitingSlots() (names []string) {
 				moved := func(v *warrenv1.Volume) bool { return v.GetMeta().GetId() == c.GetVolumeId() }
 				if lifecycle.Wanted(t) && t.GetSlot() > 0 && requests.TaskName(s, t) == name &&
 					slices.ContainsFunc(slices.Collect(maps.Values(slot.Volumes(s, t, spec))), moved) {
-					names = append(names, name)
+					tasks = append(tasks, t)
 				}
 			}
 		}
 	}
-	return names
+	return tasks
 }
 
 // brokenSlots returns the names of the slots whose tasks use the copies, and crash or run without
