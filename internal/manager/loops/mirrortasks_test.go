@@ -486,7 +486,7 @@ func TestTaskServesWhileDrainWaitsForChoiceOfCopy(t *testing.T) {
 	s.mirror("data", func(m *warrenv1.Mirror) { m.Status.CopiesDiffer = true })
 	s.node("n3", drains)
 	s.pass(time.Hour)
-	s.want("db.1 on n3", "db.1 waits for mirrored volume data, which switches to node n2")
+	s.want("db.1 on n3", "db.1 waits for mirrored volume data: its two copies differ, so a user must choose one")
 	s.mirror("data", func(m *warrenv1.Mirror) { m.Status.CopiesDiffer = false })
 	s.want("db.1 on n2")
 }

@@ -116,6 +116,11 @@ func (v *view) whyMoving(g *group, t *warrenv1.Task) *warrenv1.Reason {
 		vol := v.volumes[volumeName(mount, t)]
 		if m, mirrored := v.mirrorOf(vol); mirrored {
 			if to := v.wantedWriter(vol.name); to != "" && to != m.GetRecord().GetWriter().GetNodeId() {
+				if undecided := mirroring.BundleOf(v.mirrors.at, vol.name).Undecided(to); undecided != nil {
+					why := reason.WaitsForMirror(undecided.GetVolumeName(), 0)
+					why.Text = "its two copies differ, so a user must choose one"
+					return why
+				}
 				return reason.WaitsForMirror(vol.name, warrenv1.MirrorState_MIRROR_STATE_SWITCHING, cmp.Or(v.mirrors.at.Hostname(to), to))
 			}
 		}

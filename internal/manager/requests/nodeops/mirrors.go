@@ -59,3 +59,16 @@ func lostMirrors(s state.Snapshot, nodeID string) (lines []string) {
 	}
 	return lines[:min(len(lines), maxVolumeNames)]
 }
+
+// differentCopies returns a warning for each volume whose copy on a node differs from the other one.
+// Users often drain a node before they reboot it.
+func differentCopies(s state.Snapshot, node *warrenv1.Node) (warnings []string) {
+	id := node.GetMeta().GetId()
+	for m := range s.MirrorsByNode(id) {
+		if m.GetStatus().GetCopiesDiffer() && mirrorwire.Volume(m).Member(id) {
+			warnings = append(warnings, fmt.Sprintf("the two copies of volume %s differ, and a reboot of %s would overwrite its copy: "+
+				"choose one first, as `warrenctl why volume %[1]s` explains", m.GetVolumeName(), s.Hostname(id)))
+		}
+	}
+	return warnings
+}

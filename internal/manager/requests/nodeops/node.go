@@ -164,7 +164,8 @@ func update(s state.Snapshot, t *state.Transaction, call requests.Call, req *war
 	}
 	res := &warrenv1.UpdateNodeResponse{Node: node, Warnings: floating.UpdateWarnings(s, node)}
 	if spec.GetAvailability() == warrenv1.NodeAvailability_NODE_AVAILABILITY_DRAIN {
-		res.Warnings = slices.Concat(res.GetWarnings(), planning.DrainWarnings(s, node, call.Now), floating.DrainWarnings(s, node))
+		res.Warnings = slices.Concat(res.GetWarnings(), planning.DrainWarnings(s, node, call.Now), floating.DrainWarnings(s, node),
+			differentCopies(s, node))
 	}
 	return res, nil
 }

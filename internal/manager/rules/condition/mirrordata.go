@@ -1,6 +1,9 @@
 package condition
 
 import (
+	"strings"
+
+	"github.com/cuemby/warren/internal/manager/rules/mirroring"
 	"github.com/cuemby/warren/internal/model/specs"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
@@ -40,7 +43,13 @@ func RepairRemedy(m *warrenv1.Mirror) string {
 func (s Judge) DifferenceRemedy(m *warrenv1.Mirror) string {
 	name, r := m.GetVolumeName(), m.GetRecord()
 	writer, peer := s.NodeName(r.GetWriter().GetNodeId()), s.NodeName(r.GetPeer().GetNodeId())
+	move := "`warrenctl volume move " + name + " --to " + texts.ShellWord(peer) + "`"
+	if plain, node := mirroring.Pinned(s.Snapshot, m); plain != "" && node != r.GetPeer().GetNodeId() {
+		move = "`warrenctl volume mirror " + plain + " --size SIZE` and then " + move
+	}
+	if others := mirroring.AlsoDiffering(s.Snapshot, m); len(others) > 0 {
+		move += ", which makes the same choice for " + strings.Join(others, " and ")
+	}
 	return "check the disks of both nodes, and the data with your program's tools. To keep the data on " + writer +
-		", which the tasks use, run `warrenctl volume repair " + name + "`; to keep that on " + peer +
-		", run `warrenctl volume move " + name + " --to " + texts.ShellWord(peer) + "`"
+		", which the tasks use, run `warrenctl volume repair " + name + "`; to keep that on " + peer + ", run " + move
 }

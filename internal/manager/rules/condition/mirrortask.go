@@ -28,6 +28,8 @@ func (s Judge) mirrorWait(t *warrenv1.Task, why *warrenv1.Reason) cause {
 		c.rank, c.remedy = nodeDown, cmp.Or(remedy, details)
 	case m.GetStatus().GetProblems()[m.GetRecord().GetWriter().GetNodeId()] != "":
 		c.rank, c.remedy = startFailure, details
+	case m.GetStatus().GetCopiesDiffer() && mirroring.Behind(s.Snapshot, m) != "":
+		c.rank, c.remedy = startFailure, s.DifferenceRemedy(m)
 	}
 	return c
 }

@@ -3,6 +3,7 @@ package mirroring
 import (
 	"slices"
 
+	"github.com/cuemby/warren/internal/manager/state"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
 
@@ -23,4 +24,14 @@ func (b *Bundle) Undecided(to string) *warrenv1.Mirror {
 // canSwitch reports whether the tasks could use the copies on a node now.
 func (b *Bundle) canSwitch(to string) bool {
 	return b.current(to) == len(b.mirrors) && b.Undecided(to) == nil
+}
+
+// AlsoDiffering returns the names of the other volumes whose copies differ, and that switch together with m.
+func AlsoDiffering(s state.Snapshot, m *warrenv1.Mirror) (names []string) {
+	for _, other := range BundleOf(s, m.GetVolumeName()).mirrors {
+		if other.GetVolumeName() != m.GetVolumeName() && other.GetStatus().GetCopiesDiffer() {
+			names = append(names, other.GetVolumeName())
+		}
+	}
+	return names
 }

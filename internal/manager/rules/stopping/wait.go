@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cuemby/warren/internal/manager/rules/mirroring"
 	"github.com/cuemby/warren/internal/manager/rules/slot"
 	"github.com/cuemby/warren/internal/model/lifecycle"
 	"github.com/cuemby/warren/internal/model/reason"
@@ -93,6 +94,9 @@ func (w *Wait) While() string {
 	case w.Situation == DependentOnNode:
 		return r.name(w.Other) + ", which depends on it, has not left the node"
 	case w.Situation == MirrorBehind:
+		if m := mirroring.BundleOf(r.s, w.volume).Undecided(w.node); m != nil {
+			return "the copies of volume " + m.GetVolumeName() + " differ"
+		}
 		return "node " + r.s.Hostname(w.node) + " has no current copy of volume " + w.volume
 	case slot.Serving(w.Other) && lifecycle.Wanted(w.Other) && !slot.Silent(r.s.Node(w.Other.GetNodeId())):
 		return r.name(w.Other) + " may still be joining the others"
