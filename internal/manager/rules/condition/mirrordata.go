@@ -46,6 +46,9 @@ func (s Judge) DifferenceRemedy(m *warrenv1.Mirror) string {
 	move := "`warrenctl volume move " + name + " --to " + texts.ShellWord(peer) + "`"
 	if plain, node := mirroring.Pinned(s.Snapshot, m); plain != "" && node != r.GetPeer().GetNodeId() {
 		move = "`warrenctl volume mirror " + plain + " --size SIZE` and then " + move
+		if s.Node(node).GetSpec().GetAvailability() > warrenv1.NodeAvailability_NODE_AVAILABILITY_ACTIVE {
+			move = "`warrenctl node activate " + texts.ShellWord(s.NodeName(node)) + "`, " + move
+		}
 	}
 	if others := mirroring.AlsoDiffering(s.Snapshot, m); len(others) > 0 {
 		move += ", which makes the same choice for " + strings.Join(others, " and ")
