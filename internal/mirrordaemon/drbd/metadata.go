@@ -32,6 +32,6 @@ func markDoubtfulBlocks(ctx context.Context, h host.Host, device string) error {
 	}
 	// The copy is new, or its resync was interrupted. DRBD confirms the blocks of a resync without a
 	// flush (e_end_resync_block), so the disk may have lost blocks that both nodes count as copied.
-	// Nothing records which blocks these are, so the copy must receive all.
+	// Nothing records which blocks these are, so the copy must receive all blocks again.
 	return h.Run(ctx, "drbdmeta", args("invalidate")...)
 }

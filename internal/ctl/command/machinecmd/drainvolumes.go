@@ -85,7 +85,7 @@ func switchMirrors(ctx context.Context, s *command.Session, leaving map[string]b
 		if moved[name] {
 			return fmt.Errorf("volume %s was moved away, but its writer is on node %s again: see `warrenctl why volume %[1]s`", name, members[0].GetHostname())
 		}
-		// The managers would take a move as the user's choice of the second copy.
+		// For the managers, a move means that the user has chosen the second copy.
 		if entries[at].GetMirror().GetMirror().GetStatus().GetCopiesDiffer() {
 			return fmt.Errorf("the two copies of volume %s differ: choose one first, as `warrenctl why volume %[1]s` explains", name)
 		}

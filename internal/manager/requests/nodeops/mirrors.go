@@ -60,8 +60,8 @@ func lostMirrors(s state.Snapshot, nodeID string) (lines []string) {
 	return lines[:min(len(lines), maxVolumeNames)]
 }
 
-// differentCopies returns a warning for each volume whose copy on a node differs from the other one.
-// Users often drain a node before they reboot it.
+// differentCopies returns a warning for each volume on a node whose two copies differ. Users often
+// reboot a node after a drain, and this would overwrite its copy.
 func differentCopies(s state.Snapshot, node *warrenv1.Node) (warnings []string) {
 	id := node.GetMeta().GetId()
 	for m := range s.MirrorsByNode(id) {

@@ -372,7 +372,7 @@ func (m *volumeMove) switchNodes(ctx context.Context) error {
 	return err
 }
 
-// waitingSlots returns the names of the slots of waitingTasks.
+// waitingSlots returns the names of the slots that need the moved copies now.
 func (m *volumeMove) waitingSlots() (names []string) {
 	s := m.service.Store.Snapshot()
 	for _, t := range m.waitingTasks(s) {

@@ -14,7 +14,7 @@ func (b *Bundle) Undecided(to string) *warrenv1.Mirror {
 	differs := func(m *warrenv1.Mirror) bool { return m.GetStatus().GetCopiesDiffer() && peerOf(m) == to }
 	chosen := func(m *warrenv1.Mirror) bool { return differs(m) && m.GetMoveTo() == to || m.GetRecord().GetRelease() }
 	at := slices.IndexFunc(b.mirrors, differs)
-	// Once a switch or a takeover has begun, no task can run until all volumes have followed.
+	// A switch or a takeover that has begun must continue, because the tasks need all volumes on one node.
 	if at < 0 || b.divided() || slices.ContainsFunc(b.mirrors, chosen) {
 		return nil
 	}

@@ -81,8 +81,8 @@ func CanTakeOver(s state.Snapshot, m *warrenv1.Mirror) bool {
 		m.GetStatus().GetState() != warrenv1.MirrorState_MIRROR_STATE_WAITING
 }
 
-// Behind returns the node to which a mirrored volume should move, if the volumes of its tasks have no
-// current copies there yet, or copies that differ. Otherwise it returns "".
+// Behind returns the node to which a mirrored volume should move but cannot move yet, or "". The
+// move waits while a volume of its tasks has no current copy there, or has copies that differ.
 func Behind(s state.Snapshot, m *warrenv1.Mirror) string {
 	b := BundleOf(s, m.GetVolumeName())
 	if to := b.Writer(); to != "" && to != writerOf(m) && !b.canSwitch(to) {
