@@ -141,7 +141,7 @@ func (h *Holder) ClientConfig() *tls.Config {
 func (c *Credentials) verifyManager(chain []*x509.Certificate, now time.Time) error {
 	who, err := c.Verify(chain, now)
 	if err != nil {
-		return fmt.Errorf("the server at this address is not a manager of this cluster: %w%s", err, answered(err))
+		return fmt.Errorf("the server at this address is not a manager of this cluster: %w%s", err, answered(err, c.Identity().Role))
 	}
 	if who.Role != warrenv1.Role_ROLE_MANAGER {
 		return fmt.Errorf("the server at this address is not a manager but %s %s: check the address", RoleName(who.Role), who.Name)
@@ -149,12 +149,15 @@ func (c *Credentials) verifyManager(chain []*x509.Certificate, now time.Time) er
 	return nil
 }
 
-// answered returns advice for the user, for the error of a client that has refused a server's
-// certificate.
-func answered(why error) string {
+// answered returns advice for the user, for the error of a client with the given role that has
+// refused a server's certificate.
+func answered(why error, role warrenv1.Role) string {
 	switch {
+	case errors.Is(why, ErrForeign) && IsUser(role):
+		return ": check the address; if the cluster's CA was replaced, a user needs a new context from an administrator"
 	case errors.Is(why, ErrForeign):
-		return ": check the address; a machine that was away while the cluster's CA was replaced must leave (`warrenctl cluster leave --all --force`) and join again; a user needs a new context"
+		return ": check the address; a machine that was away while the cluster's CA was replaced must leave " +
+			"(`warrenctl cluster leave --all --force`) and join again"
 	case errors.Is(why, ErrExpired):
 		return ": set this machine's clock if it is wrong; else see the manager's log for why it did not renew its certificate"
 	}
