@@ -244,12 +244,17 @@ func write(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(clusterOf(ts).Write(args[0], stream, args[2:]...))
 }
 
-// await implements four script commands. "await SERVICE N" waits until N tasks of the service run.
+// await implements five script commands. "await SERVICE N" waits until N tasks of the service run.
 // "await JOB end" waits until the job's run has ended. "await SERVICE TEXT" waits until the reason
 // why the service has not reached its desired state contains TEXT. "await volume/NAME STATE" waits
 // until a mirrored volume has this state, or with "acceptable" until a user can accept a copy.
+// "await managers renewed" waits until the managers have certificates of a new CA.
 func await(ts *testscript.TestScript, _ bool, args []string) {
 	c := clusterOf(ts)
+	if slices.Equal(args, []string{"managers", "renewed"}) {
+		ts.Check(c.AwaitRenewedManagers(c.ctx))
+		return
+	}
 	if name, is := strings.CutPrefix(args[0], "volume/"); is {
 		streams := &output.Streams{Err: output.Stream{Writer: ts.Stderr()}, Now: time.Now}
 		_, err := progress.FollowMirror(c.ctx, c.Client, streams, name, progress.Limits{Stall: time.Minute}, func(e *warrenv1.VolumeEntry) bool {
