@@ -87,7 +87,7 @@ func (r *Runtime) exec(ctx context.Context, e workload.Exec, launched func()) (r
 	defer x.removeProgram(ctx)
 	_, err = r.client.TaskService().Start(launching, &tasks.StartRequest{ContainerID: e.Container, ExecID: e.Name})
 	if err = errgrpc.ToNative(err); err != nil {
-		if launching.Err() == nil && !errdefs.IsUnavailable(err) && !errdefs.IsNotFound(err) && !errdefs.IsFailedPrecondition(err) {
+		if launching.Err() == nil && !isNodeProblem(err) {
 			problem := plain(err).Error()
 			return workload.Execution{Problem: problem, MissingProgram: reason.MissingProgram(problem)}, nil
 		}
@@ -105,6 +105,18 @@ func (r *Runtime) exec(ctx context.Context, e workload.Exec, launched func()) (r
 		}
 	}
 	return result, err
+}
+
+// isNodeProblem reports whether the start of a program has failed for a reason outside the container.
+func isNodeProblem(err error) bool {
+	// The shim did not find runc or crun. It only says so if they have logged no earlier error for this
+	// container (see runtimeError in containerd).
+	for _, program := range []string{"runc", "crun"} {
+		if strings.HasPrefix(err.Error(), `OCI runtime exec failed: exec: "`+program+`"`) {
+			return true
+		}
+	}
+	return errdefs.IsUnavailable(err) || errdefs.IsNotFound(err) || errdefs.IsFailedPrecondition(err)
 }
 
 // interpreterProblem returns a text about the interpreter that the program needs and that the
