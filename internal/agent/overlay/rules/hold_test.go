@@ -5,26 +5,35 @@ import (
 	"errors"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/cuemby/warren/internal/agent/overlay/rules/queue"
 	"github.com/cuemby/warren/internal/agent/overlay/rules/traffic"
+	"github.com/cuemby/warren/internal/times"
 )
 
 // hold runs Rules.Hold on the first node. Connections to held tasks wait while the result is true.
 func (w *world) hold() *atomic.Bool {
 	waits, ended := new(atomic.Bool), make(chan error)
+	starting, started := context.WithCancel(w.t.Context())
 	go func() {
-		ended <- w.rules.Hold(w.t.Context(), func() queue.Judge { return func(queue.Connection) bool { return waits.Load() } })
+		err := w.rules.Hold(w.t.Context(), func() queue.Judge {
+			started()
+			return func(queue.Connection) bool { return waits.Load() }
+		})
+		started()
+		ended <- err
 	}()
 	w.t.Cleanup(func() {
 		if err := <-ended; !errors.Is(err, context.Canceled) {
 			w.t.Error(err)
 		}
 	})
-	w.awaitQueued(0)
+	w.rules.wakeQueue()
+	<-starting.Done()
 	return waits
 }
 
@@ -103,6 +112,31 @@ func TestHeldConnectionsRefusedWhenHoldEnds(t *testing.T) {
 		for range n {
 			if got := <-answers; !strings.Contains(got, "refused") {
 				t.Errorf("got %q, want a refusal", got)
+			}
+		}
+	})
+}
+
+// The rules remain while an agent restarts, so packets can arrive while it opens the queue.
+func TestHoldStartsWhileConnectionsArrive(t *testing.T) {
+	onEveryBackend(t, func(t *testing.T, w *world) {
+		w.replace(heldService())
+		var clients sync.WaitGroup
+		defer clients.Wait()
+		asking, stopAsking := context.WithCancel(t.Context())
+		defer stopAsking()
+		clients.Go(func() {
+			for times.Wait(asking, time.Millisecond) {
+				clients.Go(func() { _, _, _ = w.a.whoAnswers("tcp", vip1+":80") })
+			}
+		})
+		for range 200 {
+			ctx, stop := context.WithCancel(t.Context())
+			w.rules.wakeQueue()
+			err := w.rules.Hold(ctx, func() queue.Judge { stop(); return nil })
+			stop()
+			if !errors.Is(err, context.Canceled) {
+				t.Fatal(err)
 			}
 		}
 	})

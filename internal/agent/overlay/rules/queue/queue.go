@@ -16,6 +16,7 @@ import (
 
 	"github.com/cuemby/warren/internal/agent/overlay/rules/netfilter"
 	"github.com/cuemby/warren/internal/agent/overlay/rules/traffic"
+	"github.com/cuemby/warren/internal/times"
 )
 
 const (
@@ -58,7 +59,19 @@ type Queue struct {
 }
 
 // Open starts to read the queue. The caller must call Run.
+//
+// Open tries several times, for two reasons. The library mistakes a packet that arrives during the setup
+// for the kernel's answer. And a closed socket keeps the queue while a starting child process shares it.
 func Open(ctx context.Context, ns netfilter.Namespace) (*Queue, error) {
+	for pause := time.Millisecond; ; pause *= 2 {
+		q, err := open(ctx, ns)
+		if err == nil || pause > traffic.HoldTime || !times.Wait(ctx, pause) {
+			return q, err
+		}
+	}
+}
+
+func open(ctx context.Context, ns netfilter.Namespace) (*Queue, error) {
 	kernel, err := nfqueue.Open(&nfqueue.Config{
 		NetNS: ns.FD(), NfQueue: Number, MaxQueueLen: maxPackets, MaxPacketLen: headerBytes, Copymode: nfqueue.NfQnlCopyPacket,
 		Flags: nfqueue.NfQaCfgFlagFailOpen | nfqueue.NfQaCfgFlagGSO,
