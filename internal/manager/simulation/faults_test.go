@@ -39,6 +39,7 @@ func TestBlockedOverlayCostsOneWriteAndMovesNoTask(t *testing.T) {
 			w.add(statetest.Replicated(name, uint32(*maxWatching), func(s *warrenv1.Service) { s.Spec.Task.Container.Image = goodImage + ":0" }))
 			w.expect("the service to run", w.whole)
 		}
+		w.expect("all nodes to be ready", w.whole) // so that each gets a task
 		add("old")
 		w.blockOverlay("")
 		time.Sleep(time.Minute)
