@@ -109,8 +109,8 @@ func (r *Runtime) exec(ctx context.Context, e workload.Exec, launched func()) (r
 
 // isNodeProblem reports whether the start of a program has failed for a reason outside the container.
 func isNodeProblem(err error) bool {
-	// The shim did not find runc or crun. It only says so if they have logged no earlier error for this
-	// container (see runtimeError in containerd).
+	// This text means that the shim did not find runc or crun. If the container had an earlier error, the
+	// shim repeats that error instead, so this check misses it (see runtimeError in containerd).
 	for _, program := range []string{"runc", "crun"} {
 		if strings.HasPrefix(err.Error(), `OCI runtime exec failed: exec: "`+program+`"`) {
 			return true

@@ -149,8 +149,8 @@ func (c *Credentials) verifyManager(chain []*x509.Certificate, now time.Time) er
 	return nil
 }
 
-// answered returns advice for the user, for the error of a client with the given role that has
-// refused a server's certificate.
+// answered returns advice for a client that has refused a server's certificate. The advice depends on
+// the client's role.
 func answered(why error, role warrenv1.Role) string {
 	switch {
 	case errors.Is(why, ErrForeign) && IsUser(role):

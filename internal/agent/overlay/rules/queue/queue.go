@@ -60,8 +60,8 @@ type Queue struct {
 
 // Open starts to read the queue. The caller must call Run.
 //
-// Open tries several times, for two reasons. The library mistakes a packet that arrives during the setup
-// for the kernel's answer. And a closed socket keeps the queue while a starting child process shares it.
+// Open tries several times, for two reasons. If a packet arrives during the setup, the library reads it as
+// the kernel's answer, and fails. Also, the queue can stay in use for a moment after it was closed.
 func Open(ctx context.Context, ns netfilter.Namespace) (*Queue, error) {
 	for pause := time.Millisecond; ; pause *= 2 {
 		q, err := open(ctx, ns)
