@@ -14,6 +14,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/client"
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/trust/pki"
 )
 
 // The exit codes of warrenctl. Scripts depend on them.
@@ -179,7 +180,7 @@ func noAnswer(none *client.NoAnswerError) string {
 		return sole(none.Tries[0])
 	}
 	var said []string
-	at, reached := map[string][]string{}, false
+	at, reached, foreign := map[string][]string{}, false, false
 	for _, t := range none.Tries {
 		words := brief(t)
 		if at[words] == nil {
@@ -187,15 +188,19 @@ func noAnswer(none *client.NoAnswerError) string {
 		}
 		at[words] = append(at[words], t.Addr)
 		reached = reached || t.Reached
+		foreign = foreign || errors.Is(t.Err, pki.ErrForeign)
 	}
 	for i, words := range said {
 		said[i] = strings.Join(at[words], " and ") + ": " + words
 	}
 	all := strings.Join(said, "; ")
-	if !reached {
-		return "cannot reach any manager: " + all + ": check that they run, that a firewall lets the ports through, and --host or the context"
+	switch {
+	case reached:
+		return "no manager answered: " + all
+	case foreign: // this error names its own remedy
+		return "cannot reach any manager: " + all
 	}
-	return "no manager answered: " + all
+	return "cannot reach any manager: " + all + ": check that they run, that a firewall lets the ports through, and --host or the context"
 }
 
 // brief returns a short reason why one of several managers did not answer.

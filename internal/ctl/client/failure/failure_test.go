@@ -15,6 +15,7 @@ import (
 
 	"github.com/cuemby/warren/internal/ctl/client"
 	"github.com/cuemby/warren/internal/rpc"
+	"github.com/cuemby/warren/internal/trust/pki"
 )
 
 func dial(network, addr string, cause error) error {
@@ -68,6 +69,14 @@ func TestUnreachableManagerErrorExplainsCause(t *testing.T) {
 		if code := ExitCode(c.err); code != Failed {
 			t.Errorf("%v ends with %d", c.err, code)
 		}
+	}
+}
+
+func TestForeignCertificateDoesNotBlameFirewall(t *testing.T) {
+	tries := []client.Try{{Addr: "a:1", Err: pki.ErrForeign}, {Addr: "b:1", Err: pki.ErrForeign}}
+	said := Describe(rpc.NewError(connect.CodeUnavailable, &client.NoAnswerError{Tries: tries}), noFlag)
+	if want := "cannot reach any manager: a:1 and b:1: " + pki.ErrForeign.Error(); len(said) != 1 || said[0] != want {
+		t.Errorf("got %q, want %q", said, want)
 	}
 }
 

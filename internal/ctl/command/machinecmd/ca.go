@@ -58,6 +58,8 @@ func (c *CARotate) Run(ctx context.Context, s *command.Session) error {
 	if c.Quiet {
 		streams.Err = output.Stream{Writer: io.Discard}
 	}
+	streams.Err.Printf("Users who do not run warrenctl before the rotation ends lose their access. " +
+		"Give each a new context with `warrenctl user rm` and `warrenctl user create`.")
 	limits := progress.Limits{}
 	switch {
 	case c.Timeout != nil:
