@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/cuemby/warren/internal/agent/workload"
@@ -57,6 +58,8 @@ func (e execProbe) run(ctx context.Context, p *Prober, at Target, timeout time.D
 		result.missingProgram = ran.MissingProgram
 		return result
 	case ran.TimedOut:
+		// Tables show only the last line of a result, and that line must name the timeout.
+		printed = strings.ReplaceAll(printed, "\n", " ")
 		return Failed(fmt.Sprintf("%s did not end within %s", e.name, timeout) + texts.WithPrefix(": ", printed))
 	case ran.Code != 0:
 		return Failed(fmt.Sprintf("%s: exit code %d", e.name, ran.Code) + texts.WithPrefix(": ", printed))

@@ -370,6 +370,7 @@ func TestCommandProbeResults(t *testing.T) {
 		{workload.Execution{Code: 3, Output: "no database\n"}, nil, failed, "check: exit code 3: no database"},
 		{workload.Execution{Code: 1}, nil, failed, "check: exit code 1"},
 		{workload.Execution{TimedOut: true, Output: "waiting"}, nil, failed, "check did not end within 20s: waiting"},
+		{workload.Execution{TimedOut: true, Output: "connecting\nwaiting\n"}, nil, failed, "check did not end within 20s: connecting waiting"},
 		{workload.Execution{Problem: `exec: "check": executable file not found in $PATH`}, nil, failed, `exec: "check": executable file not found in $PATH`},
 		{workload.Execution{}, errors.New("containerd is away"), unknown, "cannot probe: containerd is away"},
 	} {
