@@ -87,11 +87,11 @@ func (r *Runtime) exec(ctx context.Context, e workload.Exec, launched func()) (r
 	defer x.removeProgram(ctx)
 	_, err = r.client.TaskService().Start(launching, &tasks.StartRequest{ContainerID: e.Container, ExecID: e.Name})
 	if err = errgrpc.ToNative(err); err != nil {
-		if launching.Err() == nil && !isNodeProblem(err) {
-			problem := plain(err).Error()
-			return workload.Execution{Problem: problem, MissingProgram: reason.MissingProgram(problem)}, nil
+		if cause := r.nodeProblem(launching, e.Container, err); cause != nil {
+			return workload.Execution{}, cause
 		}
-		return workload.Execution{}, err
+		problem := plain(err).Error()
+		return workload.Execution{Problem: problem, MissingProgram: reason.MissingProgram(problem)}, nil
 	}
 	done()
 	launched()
@@ -107,16 +107,21 @@ func (r *Runtime) exec(ctx context.Context, e workload.Exec, launched func()) (r
 	return result, err
 }
 
-// isNodeProblem reports whether the start of a program has failed for a reason outside the container.
-func isNodeProblem(err error) bool {
-	// This text means that the shim did not find runc or crun. If the container had an earlier error, the
-	// shim repeats that error instead, so this check misses it (see runtimeError in containerd).
+// nodeProblem examines the error of a program that did not start. It returns the cause if that lies
+// outside the container, and otherwise nil.
+func (r *Runtime) nodeProblem(ctx context.Context, container string, err error) error {
+	if ctx.Err() != nil || errdefs.IsUnavailable(err) || errdefs.IsNotFound(err) || errdefs.IsFailedPrecondition(err) {
+		return err
+	}
+	// Without runc or crun, the shim may repeat an earlier error of the container (see runtimeError in
+	// containerd). It does not do so for signals, and signal 0 has no effect.
+	_, signalErr := r.client.TaskService().Kill(ctx, &tasks.KillRequest{ContainerID: container, Signal: 0})
 	for _, program := range []string{"runc", "crun"} {
-		if strings.HasPrefix(err.Error(), `OCI runtime exec failed: exec: "`+program+`"`) {
-			return true
+		if signalErr != nil && strings.Contains(signalErr.Error(), `exec: "`+program+`"`) {
+			return fmt.Errorf("the node has no %s: install the package %[1]s there", program)
 		}
 	}
-	return errdefs.IsUnavailable(err) || errdefs.IsNotFound(err) || errdefs.IsFailedPrecondition(err)
+	return nil
 }
 
 // interpreterProblem returns a text about the interpreter that the program needs and that the

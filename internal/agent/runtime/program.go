@@ -138,8 +138,11 @@ func (p *RunningProgram) start(ctx context.Context, from Program) error {
 	}
 	response, err := p.runtime.client.TaskService().Start(ctx, &tasks.StartRequest{ContainerID: p.container, ExecID: p.process})
 	p.session = sessionOf(int(response.GetPid()))
-	if err = errgrpc.ToNative(err); err == nil || ctx.Err() != nil || errdefs.IsUnavailable(err) || errdefs.IsNotFound(err) || errdefs.IsFailedPrecondition(err) {
-		return err
+	if err = errgrpc.ToNative(err); err == nil {
+		return nil
+	}
+	if cause := p.runtime.nodeProblem(ctx, p.container, err); cause != nil {
+		return cause
 	}
 	return startError(err)
 }
