@@ -44,6 +44,8 @@ type fakeRuntime struct {
 	hooks                  []string // containers and names
 	signals                []syscall.Signal
 	violations             []string
+
+	noSignalsUntil time.Time // Signal fails before this time
 }
 
 type fakeContainer struct {
@@ -180,6 +182,10 @@ func (r *fakeRuntime) Signal(_ context.Context, id string, signal syscall.Signal
 	if c == nil || c.state != "running" {
 		r.mu.Unlock()
 		return nil
+	}
+	if time.Now().Before(r.noSignalsUntil) {
+		r.mu.Unlock()
+		return errors.New("runc is missing")
 	}
 	r.signals = append(r.signals, signal)
 	ignored := r.stubborn && signal != syscall.SIGKILL

@@ -79,38 +79,45 @@ func (t *task) end(c *container, grace time.Duration) (ending, bool) {
 	return t.signalAndWait(c, grace)
 }
 
-// signalAndWait sends the stop signal, waits for the grace period, and then sends SIGKILL. It returns
-// false if the agent stops first.
+// signalAndWait sends the stop signal, waits for the grace period, and then sends SIGKILL. If SIGKILL
+// cannot be sent, as on a node without runc, it begins again. It returns false if the agent stops first.
 func (t *task) signalAndWait(c *container, grace time.Duration) (ending, bool) {
 	select {
 	case exit := <-c.ended: // by itself
 		return exit, true
 	default:
 	}
-	if grace > 0 {
-		t.signal(c, 0)
-		timer := time.NewTimer(grace)
-		defer timer.Stop()
-		select {
-		case exit := <-c.ended:
-			return exit, true
-		case <-t.ctx.Done():
-			return ending{}, false
-		case <-timer.C:
+	for tries := 1; ; tries++ {
+		// The first try waits even after an error, because the signal may still have arrived.
+		if grace > 0 && (t.signal(c, 0) || tries == 1) {
+			if exit, ended := t.awaitEnd(c, time.After(grace)); ended || t.ctx.Err() != nil {
+				return exit, ended
+			}
 			t.log().Info("the program did not stop within its grace period; killing it", "attempt", c.attempt, "grace", grace)
 		}
-	}
-	t.signal(c, syscall.SIGKILL)
-	select {
-	case exit := <-c.ended:
-		return exit, true
-	case <-t.ctx.Done():
-		return ending{}, false
+		if t.ctx.Err() == nil && t.signal(c, syscall.SIGKILL) {
+			return t.awaitEnd(c, nil)
+		}
+		if exit, ended := t.awaitEnd(c, time.After(retryDelay(tries))); ended || t.ctx.Err() != nil {
+			return exit, ended
+		}
 	}
 }
 
-// signal sends a signal to the program. With 0, it sends the container's stop signal.
-func (t *task) signal(c *container, signal syscall.Signal) {
+// awaitEnd waits until the program ends. It returns false if `timeout` fires or the agent stops first.
+func (t *task) awaitEnd(c *container, timeout <-chan time.Time) (ending, bool) {
+	select {
+	case exit := <-c.ended:
+		return exit, true
+	case <-timeout:
+	case <-t.ctx.Done():
+	}
+	return ending{}, false
+}
+
+// signal sends a signal to the program, and reports whether it was sent. With 0, it sends the
+// container's stop signal.
+func (t *task) signal(c *container, signal syscall.Signal) bool {
 	c.signaled = true
 	err := t.retry(t.ctx, "stop container "+c.id, func() (err error) {
 		send := signal
@@ -124,4 +131,5 @@ func (t *task) signal(c *container, signal syscall.Signal) {
 	if err != nil && t.ctx.Err() == nil {
 		t.log().Error("cannot send a signal to the program", "attempt", c.attempt, "error", err)
 	}
+	return err == nil
 }

@@ -1062,3 +1062,19 @@ func TestFailingContainerRemovalDoesNotDelayRestart(t *testing.T) {
 		n.expectContainers("a-2")
 	})
 }
+
+func TestFailedSignalsAreSentAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(t)
+		n.runtime.noSignalsUntil = time.Now().Add(5 * time.Minute)
+		n.assign(assignment("a"))
+		n.assign(assignment("a", desired(wantShutdown)))
+		n.pass(4 * time.Minute)
+		n.expect("a", 1, stopping)
+		n.pass(3 * time.Minute)
+		n.expect("a", 1, shutdown)
+		if got, want := n.runtime.signalled(), []syscall.Signal{syscall.SIGTERM}; !slices.Equal(got, want) {
+			t.Errorf("got signals %v, want %v", got, want)
+		}
+	})
+}
