@@ -167,6 +167,13 @@ func (c Connection) SelectedContext() (store *contexts.Store, name string, err e
 	return store, name, err
 }
 
+// RenewForNewCA gets a certificate from the cluster's new CA, if the session uses a stored context.
+func (s *Session) RenewForNewCA() {
+	if s.keeper != nil {
+		s.keeper.RenewForNewCA()
+	}
+}
+
 // Close ends the session. It waits for a short time if the certificate of the context is being
 // renewed.
 func (s *Session) Close() {

@@ -48,6 +48,7 @@ type Keeper struct {
 	began    sync.Once
 	running  sync.WaitGroup
 	failed   error // read by Close after all calls have ended
+	newCA    bool  // RenewForNewCA was called
 }
 
 // NewKeeper returns the keeper of a context in a store.
@@ -165,6 +166,15 @@ func (k *Keeper) Refresh() {
 	}
 }
 
+// RenewForNewCA renews the certificate in the background. A command calls it as soon as it has begun to
+// replace the CA, because the old certificate may stop working within a second.
+func (k *Keeper) RenewForNewCA() {
+	k.began.Do(func() {}) // no update starts beside this one
+	k.running.Wait()
+	k.newCA = true
+	k.running.Go(func() { k.failed = k.renew(k.now()) })
+}
+
 // update changes the context in the store. It reads the stored context first, because another
 // command may have changed it.
 func (k *Keeper) update(edit func(*Context)) error {
@@ -190,6 +200,10 @@ func (k *Keeper) Close() (warning string) {
 	k.running.Wait()
 	stop.Stop()
 	k.cancel()
+	if k.newCA && k.failed != nil {
+		return fmt.Sprintf("context %s got no certificate from the new CA: %s: if the next command fails, "+
+			"remove and create your user with sudo on a manager's machine", k.name, message(k.failed))
+	}
 	c := k.context.Credentials
 	left := c.NotAfter().Sub(k.now())
 	if left <= 0 || left > min(warnBefore, life(c)/6) {

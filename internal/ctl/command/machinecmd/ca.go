@@ -47,6 +47,7 @@ func (c *CARotate) Run(ctx context.Context, s *command.Session) error {
 	if err != nil {
 		return err
 	}
+	s.RenewForNewCA()
 	begun := res.GetTrust()
 	if len(begun.GetAuthorities()) == 0 {
 		return command.ErrNoCA
