@@ -118,7 +118,21 @@ func TestPushContinuesInsideLayer(t *testing.T) {
 	const size = 4 << 20
 	path := save(t, "shop:1", layered(t, "V=1", randomLayer(t, size)))
 	ctx, cancel := context.WithCancel(t.Context())
-	s.breaks, s.cut, s.broken = 1, size/2, cancel
+	// The configuration is uploaded beside the layer. It must be complete before the interruption, or its
+	// bytes could arrive during the second push.
+	configured, complete := context.WithCancel(t.Context())
+	registry := s.registry
+	s.registry = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		registry.ServeHTTP(w, r)
+		if r.Method == http.MethodPut {
+			complete()
+		}
+	})
+	s.breaks, s.cut = 1, size/2
+	s.broken = func() {
+		<-configured.Done()
+		cancel()
+	}
 	source := localimage.Open(path, "shop:1", nil)
 	defer source.Close()
 	if _, err := New(http.DefaultTransport, s.at).Push(ctx, source, "shop:1", &quiet{}); err == nil {
