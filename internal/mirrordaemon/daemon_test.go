@@ -75,6 +75,49 @@ func TestWriterResumesOnlyAfterStoringTheDrop(t *testing.T) {
 	})
 }
 
+func TestNominatedWriterFreezesOnlyIfPeerDisagrees(t *testing.T) {
+	for commands, answer := range map[string]error{"disconnect": nil, "disconnect disconnect": errors.New("refused by peer")} {
+		onWriter(t, func(t *testing.T, m *machine) {
+			m.intercept(func(string) error {
+				m.intercept(nil)
+				return answer
+			})
+			nominated := m.status().Report.Stored
+			nominated.Version++
+			nominated.Next = "a"
+			m.assign(nominated)
+			m.expect(commands)
+			if r := m.status().Report; r.Link != mirror.StandAlone || r.Frozen != (answer != nil) {
+				t.Errorf("after the answer %v, got %+v", answer, r)
+			}
+		})
+	}
+}
+
+func TestOnlyStuckRequestAsksForReboot(t *testing.T) {
+	onWriter(t, func(t *testing.T, m *machine) {
+		for _, step := range []struct {
+			requests      string
+			lasts         time.Duration
+			frozen, stuck bool
+		}{
+			{requests: "lo:0 pe:0 ap:1", lasts: 25 * time.Second},
+			{requests: "lo:1 pe:0 ap:1", lasts: time.Minute},
+			{requests: "lo:0 pe:1 ap:1", lasts: time.Minute},
+			{requests: "lo:0 pe:0 ap:1", lasts: time.Minute, frozen: true},
+			{requests: "lo:0 pe:0 ap:1", lasts: 25 * time.Second},
+			{requests: "lo:0 pe:0 ap:1", lasts: 20 * time.Second, stuck: true},
+			{requests: "lo:0 pe:0 ap:0", lasts: time.Minute},
+		} {
+			m.happen(func(k *kernel) { k.requests, k.frozen = step.requests, step.frozen })
+			time.Sleep(step.lasts)
+			if got := m.status().Error; strings.Contains(got, "reboot") != step.stuck {
+				t.Errorf("after %+v, got the error %q", step, got)
+			}
+		}
+	})
+}
+
 func TestReplacedWriterKillsTasksBeforeReleasingWrites(t *testing.T) {
 	onWriter(t, func(t *testing.T, m *machine) {
 		m.happen(func(k *kernel) { k.link, k.frozen = "WFConnection", true })

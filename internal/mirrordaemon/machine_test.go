@@ -62,6 +62,8 @@ type kernel struct {
 	// outOfSync is in KiB. others contains the lines of other devices.
 	outOfSync int
 	others    string
+	// requests contains the counters of open requests.
+	requests string
 }
 
 func newMachine(t *testing.T) *machine {
@@ -111,7 +113,7 @@ func (m *machine) show() {
 			flags = "s-----"
 		}
 		devices += fmt.Sprintf("%s: cs:%s ro:%s/Unknown ds:%s/UpToDate C %s\n", k.minor, k.link, role, k.disk, flags)
-		devices += fmt.Sprintf("    ns:0 wo:f oos:%d\n", k.outOfSync) + k.others
+		devices += fmt.Sprintf("    ns:0 %s wo:f oos:%d\n", k.requests, k.outOfSync) + k.others
 		m.write("/sys/block/drbd"+k.minor+"/size", fmt.Sprintln(copySize/512))
 	}
 	if k.mount != "" {
@@ -167,7 +169,7 @@ func (m *machine) exec(_ context.Context, _ *os.File, program string, args ...st
 	case "connect":
 		k.link = "WFConnection"
 	case "disconnect":
-		k.frozen, k.link = k.frozen || k.primary && k.link == "Connected", "StandAlone"
+		k.frozen, k.link = k.frozen || k.primary && k.link == "Connected" && last == "--force", "StandAlone"
 	case "primary":
 		if !m.exists(runDir + "/v/permit") {
 			return "", errors.New("no permit")

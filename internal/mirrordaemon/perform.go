@@ -96,6 +96,13 @@ func (v *volume) command(ctx context.Context, action reconcile.Action, o *observ
 		return nil
 	case reconcile.Connect, reconcile.ConnectDiscarding:
 		return v.connect(ctx, o, action == reconcile.ConnectDiscarding)
+	case reconcile.Dismiss:
+		err := o.resource.Dismiss(ctx, o.state.Endpoints)
+		if err == nil {
+			return nil
+		}
+		v.log.Info("the other copy has not agreed to disconnect", "error", err)
+		fallthrough
 	case reconcile.Disconnect:
 		v.dialing = false
 		return o.resource.Disconnect(ctx, o.state.Endpoints)

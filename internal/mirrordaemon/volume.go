@@ -60,6 +60,8 @@ type volume struct {
 	// wakes it earlier.
 	last     mirror.Report
 	nextLook time.Time
+	// stalledSince is the first of the consecutive observations of a stalled device, or zero.
+	stalledSince time.Time
 
 	disk
 	retries
@@ -194,7 +196,7 @@ func (v *volume) publish(o *observation) {
 	if o.Mounted && !o.Busy && !o.Frozen {
 		status.UsedPercent = storage.UsedPercent(v.mountPoint(servingMount))
 	}
-	if err := cmp.Or(o.fault, v.failure.cause(), v.refused(o)); err != nil {
+	if err := cmp.Or(o.fault, v.stuck(o), v.failure.cause(), v.refused(o)); err != nil {
 		status.Error = errorText(err)
 	}
 	v.daemon.mu.Lock()

@@ -124,6 +124,12 @@ func (r Resource) Disconnect(ctx context.Context, e Endpoints) error {
 	return r.run(ctx, append(append([]string{"disconnect"}, e.args()...), "--force")...)
 }
 
+// Dismiss asks the peer to become Outdated, and then ends the connection. It waits until the peer has
+// answered, or until the connection has timed out.
+func (r Resource) Dismiss(ctx context.Context, e Endpoints) error {
+	return r.run(ctx, append([]string{"disconnect"}, e.args()...)...)
+}
+
 // Command runs a command of drbdsetup whose only argument is the device, such as "primary --force".
 func (r Resource) Command(ctx context.Context, command string) error {
 	words := strings.Fields(command)

@@ -25,6 +25,9 @@ type State struct {
 	// NoFlushes means that a flush has failed. DRBD then stops flushing, but keeps the disk UpToDate
 	// (drbd_flush in drbd_receiver.c).
 	NoFlushes bool
+	// Stalled means that a request is open, but waits neither for the disk, nor for the peer, nor for the
+	// end of a freeze. A working device is in this state only for moments.
+	Stalled bool
 }
 
 // Activity is the background work of a connected device.
@@ -73,7 +76,7 @@ func States(h host.Host) (map[int]State, error) {
 //	   ns:0 nr:0 dw:0 dr:0 al:0 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:1024
 func parseStates(text string) (map[int]State, error) {
 	states := map[int]State{}
-	last := -1
+	last, inHandshake := -1, false
 	for line := range strings.Lines(text) {
 		fields := strings.Fields(line)
 		switch {
@@ -84,11 +87,14 @@ func parseStates(text string) (map[int]State, error) {
 			if err != nil || !ok {
 				return nil, fmt.Errorf("read /proc/drbd: unknown format of the line %q", line)
 			}
-			states[minor], last = state, minor
+			states[minor], last, inHandshake = state, minor, fields[1] == "cs:WFReportParams"
 		case last >= 0 && strings.HasPrefix(fields[0], "ns:"):
 			state := states[last]
 			kib, _ := strconv.ParseUint(strings.TrimPrefix(fields[len(fields)-1], "oos:"), 10, 50) // 0 in an unknown format
 			state.OutOfSyncBytes, state.NoFlushes = int64(kib<<10), slices.Contains(fields, "wo:d")
+			// A handshake counts as one user of the disk while it waits for open requests (receive_sizes).
+			diskIdle := slices.Contains(fields, "lo:0") || inHandshake && slices.Contains(fields, "lo:1")
+			state.Stalled = diskIdle && !state.Frozen && slices.Contains(fields, "pe:0") && !slices.Contains(fields, "ap:0")
 			states[last] = state
 		}
 	}

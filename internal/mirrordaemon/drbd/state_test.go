@@ -21,6 +21,8 @@ srcversion: B536C32A3EADA868561EFD9
     ns:0 nr:0 dw:0 dr:0 al:0 bm:0 lo:0 pe:0 ua:0 ap:1 ep:1 wo:f oos:8
 147002: cs:VerifyS ro:Primary/Secondary ds:UpToDate/UpToDate C r-----
     ns:0 nr:0 dw:0 dr:0 al:0 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:4
+147003: cs:WFReportParams ro:Primary/Unknown ds:UpToDate/DUnknown C r-----
+    ns:0 nr:0 dw:0 dr:0 al:0 bm:0 lo:1 pe:0 ua:0 ap:3 ep:1 wo:f oos:0
 `
 
 func TestParseStates(t *testing.T) {
@@ -30,6 +32,7 @@ func TestParseStates(t *testing.T) {
 		147000: {Disk: mirror.UpToDate, PeerDisk: mirror.Inconsistent, Link: mirror.Connected, Primary: true, Activity: Sending, OutOfSyncBytes: 2 << 20},
 		147001: {Disk: mirror.Diskless, Link: mirror.Connecting, Primary: true, Frozen: true, OutOfSyncBytes: 8 << 10},
 		147002: {Disk: mirror.UpToDate, PeerDisk: mirror.UpToDate, Link: mirror.Connected, Primary: true, Activity: Comparing, OutOfSyncBytes: 4 << 10},
+		147003: {Disk: mirror.UpToDate, Link: mirror.Connecting, Primary: true, Stalled: true},
 	}
 	if got, err := parseStates(procDRBD); err != nil || !maps.Equal(got, want) {
 		t.Errorf("got %+v and %v, want %+v", got, err, want)

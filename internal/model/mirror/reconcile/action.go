@@ -48,6 +48,9 @@ const (
 	ConnectDiscarding Action = "connect --discard-my-data"
 	// Disconnect runs disconnect --force. Without --force, a writer would continue alone.
 	Disconnect Action = "disconnect --force"
+	// Dismiss runs disconnect without --force on the writer. If the peer answers, it becomes Outdated,
+	// and the writer continues without a freeze. Otherwise the result is that of Disconnect.
+	Dismiss Action = "disconnect"
 	// Detach runs detach --force.
 	Detach Action = "detach --force"
 	// Resume runs resume-io, which confirms the frozen writes.

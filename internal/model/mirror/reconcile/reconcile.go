@@ -84,12 +84,29 @@ func (n *node) mustGiveUp() bool {
 		return false
 	case n.Primary && (!n.writer() || r.Deleted || r.Accepted && r.Next != n.self):
 		return true
+	case n.Disk == mirror.Diskless && !n.Primary:
+		return !n.awaitsDismissal()
 	case n.Disk == mirror.Diskless:
 		// A writer whose disk has failed keeps reading and writing on the disk of a current peer,
 		// until the peer takes over.
-		return !n.Primary || r.Stage != mirror.Mirrored || n.Link != mirror.Connected || n.PeerDisk != mirror.UpToDate
+		return r.Stage != mirror.Mirrored || n.Link != mirror.Connected || n.PeerDisk != mirror.UpToDate
 	}
 	return n.Frozen && !n.Primary // the connection broke just before a demotion
+}
+
+// awaitsDismissal reports whether a peer whose disk has failed leaves it to the writer to disconnect.
+// Otherwise the writer would freeze.
+func (n *node) awaitsDismissal() bool {
+	r := n.record
+	paired := r.Stage != mirror.Alone && !r.Meeting && !r.Deleted && !r.Accepted
+	return paired && r.Peer.Node == n.self && n.Link == mirror.Connected && n.PeerDisk == mirror.UpToDate
+}
+
+// mayDismiss reports whether a nominated writer can avoid the freeze. This matters because DRBD never
+// completes an empty flush that ends during a freeze. An Inconsistent peer causes no freeze.
+func (n *node) mayDismiss() bool {
+	return n.record.Next == n.self && n.Primary && n.Disk == mirror.UpToDate &&
+		n.Link == mirror.Connected && n.PeerDisk != mirror.Inconsistent
 }
 
 // takeDown returns the next action that is needed to remove the DRBD resource. The order matters.
@@ -157,6 +174,8 @@ func (n *node) replaceFiles(action Action) Action {
 func (n *node) link() Action {
 	r := n.record
 	switch {
+	case n.mayDismiss():
+		return Dismiss
 	case r.Stage == mirror.Alone || r.Next == n.self || r.Accepted || !n.member():
 		if n.Link != mirror.StandAlone {
 			return Disconnect

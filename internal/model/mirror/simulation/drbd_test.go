@@ -206,6 +206,22 @@ func (r *replica) disconnectPolitely() {
 	r.disconnect(mirror.StandAlone)
 }
 
+// dismiss models disconnect without --force on a primary (conn_try_disconnect). The peer's answer
+// can be lost, and the primary then freezes.
+func (r *replica) dismiss() {
+	if p := r.partner; r.live() && r.disk == mirror.UpToDate && !p.machine.diskHangs {
+		p.disk = min(p.disk, mirror.Outdated)
+		p.disconnect(mirror.Connecting)
+		if !r.machine.noManagers { // stands for a lost answer
+			r.peerDisk = mirror.Outdated
+			if r.files.bitmap == 0 {
+				r.newGeneration()
+			}
+		}
+	}
+	r.disconnect(mirror.StandAlone)
+}
+
 // resume models resume-io. It confirms the frozen write, even if the disk was detached meanwhile.
 func (r *replica) resume() {
 	if r.uuidNeeded {

@@ -181,6 +181,8 @@ func (r *replica) drbdsetup(action reconcile.Action) {
 		r.address, r.token = r.world.machine(r.stored.Other(r.machine.name).Node), r.world.code.token(r.stored)
 	case reconcile.Disconnect:
 		r.disconnect(mirror.StandAlone)
+	case reconcile.Dismiss:
+		r.dismiss()
 	case reconcile.Detach:
 		r.detach()
 	case reconcile.Resume:

@@ -111,6 +111,14 @@ func TestRule1FailedDiskIsRemovedAtOnce(t *testing.T) {
 	}
 }
 
+func TestWriterDropsPeerWithFailedDiskWithoutFreezing(t *testing.T) {
+	s := newScenario(t, product)
+	s.b.failDisk()
+	s.b.diskFailed = true
+	s.expect(arbiter.Degraded, "A", "B")
+	s.expectActions("A", "disconnect, mark")
+}
+
 func TestHangingDiskOfWriterCausesTakeover(t *testing.T) {
 	s := newScenario(t, product)
 	s.a.diskHangs = true
