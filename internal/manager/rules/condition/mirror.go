@@ -163,6 +163,11 @@ func (s Judge) mirrorCause(m *warrenv1.Mirror) (c cause, wrong bool) {
 	default:
 		if r.Stage != mirror.Mirrored {
 			c.message, c.remedy = s.oneCopy(m)
+			// Alerts and the conditions of tasks show only this cause, and the writer may block the tasks.
+			if problem := s.copyProblem(m, r.Writer.Node); problem != "" {
+				c.message += "; " + problem
+				c.remedy = s.copyRemedy(r.Writer.Node) + texts.WithPrefix("; ", c.remedy)
+			}
 			return c, true
 		}
 		return s.unreadyMember(r)
