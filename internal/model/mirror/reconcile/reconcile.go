@@ -103,10 +103,11 @@ func (n *node) awaitsDismissal() bool {
 }
 
 // mayDismiss reports whether a nominated writer can avoid the freeze. This matters because DRBD never
-// completes an empty flush that ends during a freeze. An Inconsistent peer causes no freeze.
+// completes an empty flush that ends during a freeze. In other states of the peer, writes may not be
+// sent to it, so nothing would time out if its disk hangs and it never answers.
 func (n *node) mayDismiss() bool {
 	return n.record.Next == n.self && n.Primary && n.Disk == mirror.UpToDate &&
-		n.Link == mirror.Connected && n.PeerDisk != mirror.Inconsistent
+		n.Link == mirror.Connected && (n.PeerDisk == mirror.UpToDate || n.PeerDisk == mirror.Diskless)
 }
 
 // takeDown returns the next action that is needed to remove the DRBD resource. The order matters.
