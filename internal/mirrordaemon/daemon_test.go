@@ -94,7 +94,7 @@ func TestNominatedWriterFreezesOnlyIfPeerDisagrees(t *testing.T) {
 	}
 }
 
-func TestOnlyStuckRequestAsksForReboot(t *testing.T) {
+func TestOnlyStuckRequestAsksForReset(t *testing.T) {
 	onWriter(t, func(t *testing.T, m *machine) {
 		for _, step := range []struct {
 			requests      string
@@ -111,9 +111,24 @@ func TestOnlyStuckRequestAsksForReboot(t *testing.T) {
 		} {
 			m.happen(func(k *kernel) { k.requests, k.frozen = step.requests, step.frozen })
 			time.Sleep(step.lasts)
-			if got := m.status().Error; strings.Contains(got, "reboot") != step.stuck {
+			if got := m.status().Error; strings.Contains(got, "reset") != step.stuck {
 				t.Errorf("after %+v, got the error %q", step, got)
 			}
+		}
+	})
+}
+
+func TestHangingCommandKeepsAdviceToReset(t *testing.T) {
+	onWriter(t, func(t *testing.T, m *machine) {
+		m.happen(func(k *kernel) { k.link, k.requests = "WFReportParams", "lo:1 pe:0 ap:1" })
+		time.Sleep(time.Minute)
+		released := make(chan error)
+		defer close(released)
+		m.intercept(func(string) error { return <-released })
+		m.assign(record(2, "a", mirror.Alone))
+		time.Sleep(time.Minute)
+		if s := m.status(); !s.Report.Faulty || !strings.Contains(s.Error, "reset") {
+			t.Errorf("got %+v, want a faulty copy with the advice to reset", s)
 		}
 	})
 }

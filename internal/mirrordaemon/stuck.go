@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-var errStuck = errors.New("a request is stuck in DRBD, because of a bug in Linux: reboot this machine")
+var errStuck = errors.New("a bug in Linux blocks the volume: reset this machine, because a clean reboot hangs for many minutes")
 
 // stuck returns an error if the device has looked stalled in each observation for hangTime. DRBD never
 // completes an empty flush that has ended during a freeze, and no command releases it.

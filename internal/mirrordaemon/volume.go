@@ -217,7 +217,10 @@ func (v *volume) publish(o *observation) {
 func (v *volume) markFaulty(err error) {
 	v.daemon.mu.Lock()
 	defer v.daemon.mu.Unlock()
-	if text := errorText(err); v.status.Error != text {
+	if v.status.Error == errStuck.Error() {
+		err = errStuck // commands wait for the stuck request, although the disk works
+	}
+	if text := errorText(err); v.status.Error != text || !v.status.Report.Faulty {
 		v.log.Error("the state of the volume is unknown", "error", err)
 		v.mu.Lock()
 		v.status.Report.Offered = v.state.Offered // otherwise the agent would stop the tasks
