@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-var errStuck = errors.New("a bug in Linux blocks the volume: reset this machine, because a clean reboot hangs for many minutes")
+var errStuck = errors.New("a bug in Linux blocks the volume: reset this machine (cut and restore its power), because a clean reboot hangs for many minutes")
 
-// stuck returns an error if the device has looked stalled in each observation for hangTime. DRBD never
+// stuck returns an error if the device has been stalled for at least hangTime. DRBD never
 // completes an empty flush that has ended during a freeze, and no command releases it.
 func (v *volume) stuck(o *observation) error {
 	switch {

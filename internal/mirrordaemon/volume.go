@@ -60,7 +60,7 @@ type volume struct {
 	// wakes it earlier.
 	last     mirror.Report
 	nextLook time.Time
-	// stalledSince is the first of the consecutive observations of a stalled device, or zero.
+	// stalledSince is when the device began to look stalled. It is zero while the device works.
 	stalledSince time.Time
 
 	disk

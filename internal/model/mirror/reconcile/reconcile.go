@@ -94,8 +94,8 @@ func (n *node) mustGiveUp() bool {
 	return n.Frozen && !n.Primary // the connection broke just before a demotion
 }
 
-// awaitsDismissal reports whether a peer whose disk has failed leaves it to the writer to disconnect.
-// Otherwise the writer would freeze.
+// awaitsDismissal reports whether a peer whose disk has failed must wait until the writer disconnects.
+// If the peer disconnected first, the writer would freeze.
 func (n *node) awaitsDismissal() bool {
 	r := n.record
 	paired := r.Stage != mirror.Alone && !r.Meeting && !r.Deleted && !r.Accepted
