@@ -3,9 +3,11 @@ package mirrordaemon
 import (
 	"errors"
 	"time"
+
+	"github.com/cuemby/warren/internal/model/mirror"
 )
 
-var errStuck = errors.New("a bug in Linux blocks the volume: reset this machine (cut and restore its power), because a clean reboot hangs for many minutes")
+var errStuck = errors.New(mirror.Stuck)
 
 // stuck returns an error if the device has been stalled for at least hangTime. DRBD never
 // completes an empty flush that has ended during a freeze, and no command releases it.

@@ -1,5 +1,8 @@
 package mirror
 
+// Stuck is the problem of a copy with a request that DRBD never completes. Managers recognize it by this text.
+const Stuck = "a bug in Linux blocks the volume: reset this machine (cut and restore its power), because a clean reboot hangs for many minutes"
+
 // Disk is DRBD's state of a disk. Greater values are better.
 type Disk uint8
 

@@ -129,6 +129,10 @@ func (s Judge) takeoverNotes(all *causes, m *warrenv1.Mirror) {
 func (s Judge) mirrorCause(m *warrenv1.Mirror) (c cause, wrong bool) {
 	r, status := mirrorwire.Record(m.GetRecord()), m.GetStatus()
 	c = cause{rank: nodeDown, state: Degraded, at: cmp.Or(m.GetDegradedSince(), status.GetSince()).AsTime().UnixNano()}
+	if s.stuckWriter(m) {
+		c.state, c.message, c.remedy = Down, s.copyProblem(m, r.Writer.Node), s.MirrorRemedy(m)
+		return c, true
+	}
 	switch status.GetState() {
 	case warrenv1.MirrorState_MIRROR_STATE_WAITING:
 		c.state, c.at = Down, status.GetSince().AsTime().UnixNano()
@@ -239,6 +243,12 @@ func (s Judge) copyProblem(m *warrenv1.Mirror, node string) string {
 	return texts.WithPrefix("node "+s.NodeName(node)+" reports: ", firstLine(problem))
 }
 
+// stuckWriter reports whether only a reset of the writer's machine can release a volume.
+func (s Judge) stuckWriter(m *warrenv1.Mirror) bool {
+	writer := m.GetRecord().GetWriter().GetNodeId()
+	return m.GetStatus().GetProblems()[writer] == mirror.Stuck && s.ready(writer)
+}
+
 // copyRemedy returns how the copy on a node becomes usable again.
 func (s Judge) copyRemedy(node string) string {
 	if !s.ready(node) {
@@ -271,6 +281,9 @@ func (s Judge) waitMessage(m *warrenv1.Mirror) string {
 // MirrorRemedy returns what a user can do about a mirrored volume on which no task can start, or "".
 func (s Judge) MirrorRemedy(m *warrenv1.Mirror) string {
 	r, name, status := mirrorwire.Record(m.GetRecord()), m.GetVolumeName(), m.GetStatus()
+	if s.stuckWriter(m) {
+		return "reset " + s.NodeName(r.Writer.Node) + "; the volume keeps all confirmed writes"
+	}
 	var remedies []string
 	hopeless := false // a node will not return
 	for _, node := range status.GetNodeIds() {

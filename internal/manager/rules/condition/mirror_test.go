@@ -9,6 +9,7 @@ import (
 
 	"github.com/cuemby/warren/internal/manager/state"
 	"github.com/cuemby/warren/internal/manager/state/statetest"
+	"github.com/cuemby/warren/internal/model/mirror"
 	"github.com/cuemby/warren/internal/texts"
 	warrenv1 "github.com/cuemby/warren/proto/warren/v1"
 )
@@ -92,6 +93,26 @@ func TestConditionOfMirroredVolume(t *testing.T) {
 		}
 		if healthy := j.MirrorState(j.Mirror("data")) == warrenv1.MirrorState_MIRROR_STATE_HEALTHY; healthy && len(c.nodes) > 0 {
 			t.Errorf("%s: the volume counts as healthy", name)
+		}
+	}
+}
+
+func TestOnlyRemedyForStuckWriterIsReset(t *testing.T) {
+	for _, state := range []warrenv1.MirrorState{
+		warrenv1.MirrorState_MIRROR_STATE_DEGRADED, warrenv1.MirrorState_MIRROR_STATE_SWITCHING, warrenv1.MirrorState_MIRROR_STATE_WAITING,
+	} {
+		stuck := func(m *warrenv1.Mirror) {
+			m.Status = &warrenv1.MirrorStatus{
+				State: state, NodeIds: []string{"n1"}, Acceptable: []string{"n2"}, Problems: map[string]string{"n1": mirror.Stuck},
+			}
+		}
+		j := mirrorJudge(t, nil, statetest.Degraded, stuck)
+		if c := j.OfVolume(j.VolumeByName("data")); c.GetState() != Down || c.GetRemedy() != "reset n1; the volume keeps all confirmed writes" {
+			t.Errorf("%v: got %v, want a volume that is down until a reset", state, c)
+		}
+		j = mirrorJudge(t, map[string]func(*warrenv1.Node){"n1": nodeIn(warrenv1.NodeState_NODE_STATE_DOWN)}, statetest.Degraded, stuck)
+		if c := j.OfVolume(j.VolumeByName("data")); strings.Contains(c.GetRemedy(), "reset") {
+			t.Errorf("%v: got %v, although the machine is off", state, c)
 		}
 	}
 }
