@@ -271,7 +271,12 @@ func TestRollbackOfStaleVersionFails(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for i, want := range map[int]string{1: "update out of sequence", 2: ""} {
+	// The last step repeats the rollback, which has left no revision to return to.
+	for _, step := range []struct {
+		read int
+		want string
+	}{{1, "update out of sequence"}, {2, ""}, {1, "update out of sequence"}, {2, "update out of sequence"}} {
+		i, want := step.read, step.want
 		_, err := d.ServiceUpdate(t.Context(), "web", client.ServiceUpdateOptions{Version: read[i].Service.Version, Spec: read[i].Service.Spec, Rollback: "previous"})
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("version %d: got %v, want %q", read[i].Service.Version.Index, err, want)

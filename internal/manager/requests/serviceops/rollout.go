@@ -37,12 +37,16 @@ func rollBack(s state.Snapshot, t *state.Transaction, call requests.Call, req *w
 	if err := refuseJob(service, "rollbacks"); err != nil {
 		return nil, err
 	}
+	// Check the version first: the change that the caller missed can be why there is no target.
+	if err := requests.Unwritten("service "+service.GetSpec().GetName(), service, req.GetVersion()); err != nil {
+		return nil, err
+	}
 	to, err := returnTo(s, service, req.GetRevision())
 	if err != nil {
 		return nil, err
 	}
 	edited, err := Edit{
-		Ref: service.GetMeta().GetId(), read: req.GetVersion(), By: call.User, Trace: call.Trace, Resume: requests.Unfinished(service), Reverts: true,
+		Ref: service.GetMeta().GetId(), By: call.User, Trace: call.Trace, Resume: requests.Unfinished(service), Reverts: true,
 		Change: func(service *warrenv1.Service) (*warrenv1.ServiceSpec, error) {
 			spec := proto.CloneOf(service.GetSpec())
 			spec.Task = to.GetTask()
