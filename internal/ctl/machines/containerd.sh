@@ -11,10 +11,12 @@ dnf | zypper)
 	for name in containerd containerd.io; do
 		! rpm -q --quiet --whatprovides $name || exit 0
 	done
+	# The cached package lists can be older than the package.
 	if [ "$1" = dnf ]; then
 		# --assumeno imports no key of a repository.
-		found=$(dnf -q --assumeno repoquery --whatprovides containerd,containerd.io) && [ -z "$found" ] && echo missing
+		found=$(dnf -q --assumeno --refresh repoquery --whatprovides containerd,containerd.io) && [ -z "$found" ] && echo missing
 	else
+		zypper -q -n refresh >&2 || true
 		# Exit status 104 means that nothing was found (zypper(8)).
 		zypper -q -n search --provides --match-exact containerd containerd.io >&2 || [ $? != 104 ] || echo missing
 	fi
