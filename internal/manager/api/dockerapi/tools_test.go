@@ -271,7 +271,7 @@ func TestRollbackOfStaleVersionFails(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// The last step repeats the rollback, which has left no revision to return to.
+	// After the second step, both versions are outdated, and the service has no earlier revision.
 	for _, step := range []struct {
 		read int
 		want string

@@ -37,7 +37,7 @@ func rollBack(s state.Snapshot, t *state.Transaction, call requests.Call, req *w
 	if err := refuseJob(service, "rollbacks"); err != nil {
 		return nil, err
 	}
-	// Check the version first: the change that the caller missed can be why there is no target.
+	// An outdated version is a conflict, even if the service has no earlier revision.
 	if err := requests.Unwritten("service "+service.GetSpec().GetName(), service, req.GetVersion()); err != nil {
 		return nil, err
 	}
